@@ -35,6 +35,9 @@ impl Free {
     }
 
     fn keep(&mut self, buffer: AlignedBuffer) {
+        if buffer.len() > self.bytes_max + self.extra {
+            return;
+        }
         self.bytes += buffer.len();
         self.buffers.push(buffer);
         while self.bytes > self.bytes_max + self.extra {

@@ -94,7 +94,7 @@ pub struct Found {
     pub leader_epoch: i32,
 }
 
-/// The memory that a pool of buffers needs for a few consumers. Shards share a pool rather than have smaller ones.
+/// The unused buffers that a pool keeps. Shards share a pool rather than have smaller ones.
 pub const POOL_BYTES: usize = 32 << 20;
 
 /// What reads of segments may hold.

@@ -369,7 +369,7 @@ def consumer_pauses_in_a_large_response(t):
             same(produced(c, topic, records).ErrorCode, NONE, "produce")
         # A buffer whose size is set does not grow, so the kernel takes only a part of the response.
         c.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 18)
-        # A response takes at most 4 MiB from a busy disk, which the kernel could buffer. Four of them are too much.
+        # Four responses are more than the kernel can buffer.
         body = fetch_body(topic, max_bytes=50 << 20, partition_max_bytes=50 << 20)
         correlations = [c.send("Fetch", 12, body) for _ in range(4)]
         c.socket.recv(1, socket.MSG_PEEK)

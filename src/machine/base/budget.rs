@@ -342,6 +342,13 @@ impl<W: Copy + Eq> Budget<W> {
         }
     }
 
+    /// What one more response gets if all of them divide half of their class equally, as far as that half is free.
+    #[must_use]
+    pub fn equal_response_share(&self) -> usize {
+        let state = self.class(Class::Responses);
+        (state.limit / 2 / (state.out + 1)).min((state.limit / 2).saturating_sub(state.used))
+    }
+
     /// Reservations out of a class.
     #[must_use]
     pub fn held(&self, class: Class) -> usize {

@@ -148,7 +148,7 @@ impl Fetches {
             .or_default()
             .on_response(now_ms, reading_ms, positions)
         {
-            self.behind_until_ms.set(now_ms + CatchUp::LIFETIME_MS);
+            self.behind_until_ms.update(|until_ms| until_ms.max(now_ms + reading_ms + CatchUp::LIFETIME_MS));
         }
     }
 

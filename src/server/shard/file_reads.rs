@@ -28,6 +28,8 @@ use std::rc::Rc;
 /// The most reads of segment files that a shard runs at a time in one directory for consumers. Followers have as many,
 /// and so have lookups.
 pub const COLD_READS_MAX: usize = 3;
+/// A read that is no longer wanted stops within so many bytes.
+const PIECE_BYTES_MAX: usize = 4 << 20;
 /// The most reads ahead that a shard runs at a time in one directory.
 const READS_AHEAD_MAX: usize = 2;
 /// The most searches by timestamp at a time. Each holds memory for decompression, or waits for it.
@@ -165,7 +167,7 @@ pub(super) async fn read(
         let is_loaded = is_loaded(shard, volume);
         let step = move |segments: &Segments, disk: &dyn Disk| match with_class(reader.class(), || {
             workers::set_preemptible(is_loaded);
-            segments.read_on(disk, &mut reading, usize::MAX)
+            segments.read_on(disk, &mut reading, PIECE_BYTES_MAX)
         })
         .transpose()
         {

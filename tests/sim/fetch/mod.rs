@@ -252,6 +252,7 @@ impl World<'_> {
                 rate.fetch_bytes_max(bucket, self.now_ms * 1_000_000) as usize
             }),
             free_bytes: self.budget.free_for_responses(),
+            equal_bytes: self.budget.equal_response_share(),
         }
     }
 

@@ -41,7 +41,7 @@ impl CatchUp {
     /// It lifts the readers' share of the drive, and doubles their turns so that these overlap. Longer turns would only delay
     /// commits, and then cost the producers their rate.
     pub const DEBT: Debt = Debt(43);
-    /// The debt and the state last this long after the consumer's last read from a file.
+    /// The debt lasts for the time that the consumer's last response has waited for files, and this long.
     pub const LIFETIME_MS: u64 = 2_000;
 
     /// A response has waited `reading_ms` for files. Returns whether the consumer is falling behind.

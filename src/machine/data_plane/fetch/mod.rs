@@ -35,6 +35,8 @@ use mutant::Mutant;
 
 /// A response does not shrink below this size. It waits for memory instead.
 pub const RESPONSE_BYTES_MIN: usize = 64 << 10;
+/// A response of up to this size need not keep to its equal share.
+const UNSHARED_BYTES_MAX: usize = 4 << 20;
 /// A response leaves without the reads that take longer, well before a client's default timeout of 30 s.
 pub const READ_DEADLINE_MS: u64 = 10_000;
 
@@ -60,6 +62,8 @@ pub struct Status {
     pub quota_bytes: usize,
     /// The response memory that can be reserved without waiting.
     pub free_bytes: usize,
+    /// What one more response gets if all of them divide half of the response memory equally.
+    pub equal_bytes: usize,
 }
 
 /// What the host does next.
@@ -242,11 +246,12 @@ impl Fetch {
     }
 
     /// A response takes at most half of the free memory. So however many slow clients hold theirs, some is left for the next.
+    /// Large ones also keep to an equal share, or a few distant consumers would leave a near one only small responses.
     fn share_bytes(&self, status: Status) -> usize {
         if mutant::on(Mutant::NeverShrinks) {
             usize::MAX
         } else {
-            (status.free_bytes / 2).max(self.reserved_bytes)
+            (status.free_bytes / 2).min(status.equal_bytes.max(UNSHARED_BYTES_MAX)).max(self.reserved_bytes)
         }
     }
 
@@ -321,7 +326,9 @@ impl Fetch {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::budget::{Budget, Class, Limits};
     use crate::data_plane::replica::Tier;
+    use std::collections::VecDeque;
 
     const REQUEST: Request =
         Request { max_wait_ms: 500, min_bytes: 1, max_bytes: 8 << 20, archive_wait_ms: 2_000 };
@@ -331,6 +338,7 @@ mod tests {
         must_respond: false,
         quota_bytes: usize::MAX,
         free_bytes: 4 << 20,
+        equal_bytes: 2 << 20,
     };
 
     fn empty() -> PartitionRead {
@@ -373,6 +381,28 @@ mod tests {
             fetch.on_confirmed(STATUS, is_current);
             assert_eq!(fetch.on_planned(STATUS, beyond()), Step::Respond);
             assert_eq!(fetch.into_reads()[0].error, error);
+        }
+    }
+
+    #[test]
+    fn distant_consumers_get_large_responses_and_leave_room_for_a_near_one() {
+        let planned = |budget: &Budget<usize>| {
+            let (free_bytes, equal_bytes) = (budget.free_for_responses(), budget.equal_response_share());
+            let request = Request { max_bytes: 50 << 20, ..REQUEST };
+            let (_, step) = Fetch::start(request, None, Status { free_bytes, equal_bytes, ..STATUS });
+            let Step::Plan { max_bytes, .. } = step else { panic!("{step:?}") };
+            max_bytes
+        };
+        for (consumers, distant_mib, near_mib) in [(1, 50, 14), (4, 16, 4), (16, 4, 4)] {
+            let mut budget = Budget::new(Limits { produce: 0, responses: 128 << 20, requests: 0, opened: 0 });
+            let mut held = VecDeque::new();
+            for consumer in (0..consumers).cycle().take(5 * consumers) {
+                if held.len() == consumers {
+                    budget.release(held.pop_front().unwrap(), &mut Vec::new());
+                }
+                held.push_back(budget.try_reserve(Class::Responses, consumer, planned(&budget)).unwrap());
+            }
+            assert_eq!((held[0].bytes() >> 20, planned(&budget) >> 20), (distant_mib, near_mib));
         }
     }
 

@@ -93,11 +93,8 @@ impl<H: Host> ReplicaView<'_, H> {
                 .filter(|found| !found.is_empty())
                 .map(Box::new)
         };
-        let mut max_bytes = budget.max_bytes(params);
+        let max_bytes = budget.max_bytes(params);
         let plan = store.plan_read(partition.ix, offset, limit, max_bytes);
-        if matches!(plan, ReadPlan::Cold(_)) {
-            max_bytes = max_bytes.min(budget.file_bytes);
-        }
         let is_compacted = !consumer.exports
             && (partition.compaction.is_some() || store.compaction_state(partition.ix).is_used());
         match plan {

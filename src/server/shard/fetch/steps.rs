@@ -40,6 +40,7 @@ impl Fetch {
             must_respond: shard.memory.is_held_up_by(conn) || conn.is_session_expired(shard.timing.now_ms()),
             quota_bytes: quotas::fetch_bytes_max(shard, conn),
             free_bytes: shard.memory.budget().free_for_responses(),
+            equal_bytes: shard.memory.budget().equal_response_share(),
         }
     }
 

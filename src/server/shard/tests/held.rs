@@ -235,7 +235,7 @@ fn who_reads_much_beside_commits_leaves_memory_to_those_who_read_the_tail() {
     };
     let mut counts: Vec<usize> = [&mut first, &mut second].into_iter().zip(ids).map(count).collect();
     counts.sort_unstable();
-    assert_eq!(counts, [3, 4], "4 MiB, and half of the memory that this leaves");
+    assert_eq!(counts, [2, 5], "half of the memory, and half of what this leaves");
 }
 
 #[test]

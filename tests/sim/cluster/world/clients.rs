@@ -213,6 +213,7 @@ impl World {
             must_respond: false,
             quota_bytes: usize::MAX,
             free_bytes: usize::MAX,
+            equal_bytes: usize::MAX,
         };
         let ((mut machine, mut step), mut has_read) =
             (Fetch::start(request, Some(ResumedReads::default()), status), false);

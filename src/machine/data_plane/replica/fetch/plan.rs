@@ -13,9 +13,6 @@ use ringlog_storage::reader::{ColdRecords, Reading};
 use ringlog_storage::transactions::AbortedLookup;
 use std::sync::Arc;
 
-/// The most bytes that a response takes from files. The response holds that memory until its last read is done, and tail
-/// consumers need memory too. A client 100 ms away still gets 40 MB/s.
-const FILE_BYTES_MAX: usize = 4 << 20;
 /// The most memory of the archive's cache that a response holds, so that a slow client leaves the rest to others.
 const CACHED_BYTES_MAX: usize = 8 << 20;
 
@@ -49,7 +46,6 @@ pub struct PartitionFetch {
 #[derive(Clone, Copy)]
 pub struct FetchBudget {
     bytes: usize,
-    pub(super) file_bytes: usize,
     pub(super) cached_bytes: usize,
     /// The response has no records yet, so the next batch is returned whatever its size.
     pub(super) is_empty: bool,
@@ -59,21 +55,13 @@ impl FetchBudget {
     /// The budget of an empty response.
     #[must_use]
     pub fn new(max_bytes: usize) -> FetchBudget {
-        FetchBudget {
-            bytes: max_bytes,
-            file_bytes: FILE_BYTES_MAX,
-            cached_bytes: CACHED_BYTES_MAX,
-            is_empty: true,
-        }
+        FetchBudget { bytes: max_bytes, cached_bytes: CACHED_BYTES_MAX, is_empty: true }
     }
 
     /// Whether a read that was planned with a larger budget fits into this one.
     pub fn admits(self, fetch: &PartitionFetch, read: &PartitionRead) -> bool {
         let max_bytes = self.max_bytes(&fetch.params);
-        self.is_empty
-            || (read.bytes <= max_bytes
-                && read.file_bytes() <= self.file_bytes
-                && read.cached_bytes() <= self.cached_bytes)
+        self.is_empty || (read.bytes <= max_bytes && read.cached_bytes() <= self.cached_bytes)
     }
 
     /// Takes the records out of a read that this budget does not [admit](Self::admits). Returns what is left.
@@ -102,7 +90,6 @@ impl FetchBudget {
     pub fn after(self, read: &PartitionRead) -> FetchBudget {
         FetchBudget {
             bytes: self.bytes.saturating_sub(read.bytes),
-            file_bytes: self.file_bytes.saturating_sub(read.file_bytes()),
             cached_bytes: self.cached_bytes.saturating_sub(read.cached_bytes()),
             is_empty: self.is_empty && read.bytes == 0,
         }
@@ -132,6 +119,7 @@ impl SegmentRead {
     #[must_use]
     pub fn reading(&self, consumer: &Consumer) -> Reading {
         let reading = Reading::planned(self.segment.clone(), self.offset, self.limit, self.max_bytes);
+        let reading = if self.allows_oversized { reading } else { reading.within_limit() };
         if consumer.exports { reading } else { reading.skipping_empty() }
     }
 }
@@ -228,11 +216,6 @@ impl PartitionRead {
         self.aborted.iter().any(|lookup| lookup.files().len() > 0)
     }
 
-    /// The bytes that it will read from a file.
-    fn file_bytes(&self) -> usize {
-        if self.from_file.is_some() { self.bytes } else { 0 }
-    }
-
     fn cached_bytes(&self) -> usize {
         if self.tier == Tier::Cached { self.memory } else { 0 }
     }
@@ -251,7 +234,7 @@ impl PartitionRead {
     /// Takes the result of the read from a file: batches, and the offset after them.
     pub fn fill(&mut self, file: &SegmentRead, records: ColdRecords, end_offset: i64) {
         (self.bytes, self.memory) = (0, 0);
-        if records.len() <= file.max_bytes || file.allows_oversized {
+        if !records.is_empty() {
             (self.bytes, self.memory) = (records.len(), records.memory());
             self.records.push(RecordHandle::Cold(records));
             self.trim(file.is_compacted, end_offset);
