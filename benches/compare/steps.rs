@@ -289,6 +289,9 @@ pub const METERED: &[Step] = &[
     Step::new("2k", Own(metered::batches_of_2_kib)).every(BROKERS),
     Step::new("125k", Own(metered::batches_of_125_kib)).every(BROKERS),
     Step::new("replicated", Shared(metered::cluster::saturated)).at(Site::Drives(3)).every(BROKERS),
+    Step::new("idempotent", Shared(metered::cluster::saturated_idempotent))
+        .at(Site::Drives(3))
+        .every(BROKERS),
     Step::new("stall", Shared(metered::cluster::stall)).at(Site::Drives(3)).every(BUILDS),
     Step::new("at-0.32", Own(|turn| metered::at_share(turn, 0.32))).every(BROKERS),
     Step::new("at-0.6", Own(|turn| metered::at_share(turn, 0.6))).every(BROKERS),

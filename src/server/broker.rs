@@ -23,6 +23,7 @@ mod recording;
 mod sampler;
 mod security;
 mod space;
+mod stored_headroom;
 
 use crate::clock::monotonic_ms;
 use crate::control::{self, Milestones};

@@ -49,6 +49,19 @@ fn cluster_status_shows_the_headroom_of_each_drive() {
 }
 
 #[test]
+fn the_stored_estimate_of_a_drive_is_shown_after_a_restart() {
+    let data = folder();
+    Start::new(data.path()).ready().stop();
+    std::fs::create_dir_all(data.path().join("scrub")).unwrap();
+    std::fs::write(data.path().join("scrub/headroom"), "35000000\n").unwrap();
+    let broker = Start::new(data.path()).ready();
+    eventually("the estimate is shown", || {
+        let status = broker.cli(&["cluster", "status", "--json"]).done().json();
+        status["drives"][0]["produce_bytes_per_second_max"] == 35_000_000
+    });
+}
+
+#[test]
 fn an_added_directory_is_filled_drained_and_dropped() {
     let dirs = [folder(), folder()];
     let [old, new] = dirs.each_ref().map(|dir| dir.path());

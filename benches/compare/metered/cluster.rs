@@ -29,13 +29,27 @@ const LIGHT_LOAD: &str =
 
 /// librdkafka at full speed, with batches of 16 KiB.
 pub fn saturated(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
+    saturate(turn, server, &["batch.size=16384"])
+}
+
+/// The same with idempotence, which allows five batches in flight to each broker.
+pub fn saturated_idempotent(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
+    saturate(turn, server, &["batch.size=16384", "enable.idempotence=true"])
+}
+
+fn saturate(turn: &mut Turn, server: &Server, settings: &[&str]) -> Outcome<()> {
     let topic = topic(server, PARTITIONS, &[])?;
-    let Some(producer) = librdkafka_producer(turn, &topic, &["batch.size=16384"]) else { return Ok(()) };
+    let Some(producer) = librdkafka_producer(turn, &topic, settings) else { return Ok(()) };
     limit(&server.mounts, LIMITS);
     let measured = measure_client(turn, &topic, producer, LIMITS);
     limit(&server.mounts, turn.setup.args.drive.limits());
     if turn.peer != Peer::Kafka {
-        let [shrinks, degraded] = server.metrics(["ringlog_isr_shrinks_total", "ringlog_degraded"]);
+        let [shrinks, degraded, estimates] = server.metrics([
+            "ringlog_isr_shrinks_total",
+            "ringlog_degraded",
+            "ringlog_drive_produce_bytes_per_second_max",
+        ]);
+        turn.record_own("estimated_mb_per_s", estimates / 1e6 / server.pids.len() as f64);
         turn.record_own("isr_shrinks", shrinks);
         turn.record_own("degraded", degraded);
     }

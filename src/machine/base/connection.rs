@@ -22,7 +22,11 @@
 mod arrival;
 mod order;
 
+use std::cmp::Ordering;
 use std::collections::VecDeque;
+
+/// The limit of `max.in.flight.requests.per.connection` for idempotent producers.
+const IDEMPOTENT_REQUESTS_MAX: usize = 5;
 
 use crate::base::budget::Class;
 pub use arrival::Arrival;
@@ -139,6 +143,8 @@ pub struct Connection<R> {
     arrival: Option<Arrival>,
     /// Since when it waits for the shard's memory.
     awaits_memory_ms: Option<u64>,
+    /// The Produce requests that still count as having a full window.
+    full_window_requests: usize,
     draining: bool,
     closed: Option<CloseReason>,
 }
@@ -164,6 +170,7 @@ impl<R> Connection<R> {
             active_ms: now_ms,
             arrival: None,
             awaits_memory_ms: None,
+            full_window_requests: 0,
             draining: false,
             closed: None,
         }
@@ -186,6 +193,18 @@ impl<R> Connection<R> {
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.slots.len() + self.silent.len()
+    }
+
+    /// Counts a Produce request that was just opened. Returns whether the client waits for responses: it has lately had as
+    /// many requests in flight as an idempotent producer may, and no more.
+    #[inline]
+    pub fn on_produce(&mut self) -> bool {
+        self.full_window_requests = match self.slots.len().cmp(&IDEMPOTENT_REQUESTS_MAX) {
+            Ordering::Less => self.full_window_requests.saturating_sub(1),
+            Ordering::Equal => IDEMPOTENT_REQUESTS_MAX,
+            Ordering::Greater => 0,
+        };
+        self.full_window_requests > 0
     }
 
     /// Whether the only request in flight is an exclusive one that is still running.

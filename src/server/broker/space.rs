@@ -4,6 +4,7 @@
 //! Directories on one file system each plan with an equal part of its free space. Every sample divides that anew, so one
 //! of them can still fill the whole file system.
 
+use super::stored_headroom::StoredHeadroom;
 use crate::clock::wall_ms;
 use crate::host;
 use crate::logging;
@@ -234,7 +235,9 @@ fn start_space_watch(node: &Arc<NodeState>, volume: VolumeIx) -> Result<JoinHand
     space.sample(&node, volume, &mut machine, &node.data_dirs[volume].shares);
     spawn("space", move || {
         let dir = &node.data_dirs[volume];
+        let mut headroom = StoredHeadroom::load(&*dir.disk, &dir.device.meter);
         while !node.lifecycle.is_stopping.load(Ordering::Acquire) {
+            headroom.update(&*dir.disk, &dir.device.meter);
             let plan = space.sample(&node, volume, &mut machine, &dir.shares);
             if let Some(plan) = plan {
                 space.keep_reserve(&*dir.disk, plan.file);

@@ -4,7 +4,7 @@
 
 use super::Padded;
 use ringlog_machine::base::io::{
-    Governor, Headroom, PERIOD_NS, SMALL_COMMIT_BYTES, Totals, Window, operations, queued_ns,
+    Governor, Headroom, PERIOD_NS, Received, SMALL_COMMIT_BYTES, Totals, Window, operations, queued_ns,
 };
 use ringlog_storage::store::{AppendTotals, Pace, VolumeIx};
 use std::sync::atomic::AtomicU64;
@@ -38,6 +38,8 @@ struct Counts {
     appended: AtomicU64,
     logged: AtomicU64,
     passed: AtomicU64,
+    received: AtomicU64,
+    received_with_full_window: AtomicU64,
 }
 
 #[derive(Default)]
@@ -45,6 +47,8 @@ struct State {
     /// Made at the first observation, when the settings are known.
     governor: Option<Governor>,
     window: Window<Writer>,
+    /// The stored estimate, until the governor takes it.
+    earlier_bytes_per_s: Option<u64>,
 }
 
 pub(crate) struct Meter {
@@ -113,6 +117,16 @@ impl Meter {
         counts.passed.fetch_add(after.passed - before.passed, Relaxed);
     }
 
+    pub fn set_received(&self, shard: usize, received: Received) {
+        self.shards[shard].received.store(received.bytes, Relaxed);
+        self.shards[shard].received_with_full_window.store(received.with_full_window, Relaxed);
+    }
+
+    /// Passes on the estimate that an earlier process has stored.
+    pub fn resume(&self, produce_bytes_per_second_max: u64) {
+        self.lock().earlier_bytes_per_s = Some(produce_bytes_per_second_max);
+    }
+
     /// Ends the period if that is due. Returns when the last one ended; the [`pace`](Self::pace) changes only then.
     pub fn observe(&self, now_ns: u64, commits_in_flight: usize) -> u64 {
         let is_due = || now_ns >= self.observed_ns.load(Relaxed) + PERIOD_NS;
@@ -120,9 +134,10 @@ impl Meter {
             && let Ok(mut state) = self.state.try_lock()
             && is_due()
         {
-            let State { governor, window } = &mut *state;
+            let State { governor, window, earlier_bytes_per_s } = &mut *state;
             let governor =
                 governor.get_or_insert_with(|| Governor::new(self.shards.len(), commits_in_flight));
+            earlier_bytes_per_s.take().into_iter().for_each(|rate| governor.resume(rate));
             let fastest = self.shards.iter().map(|counts| counts.fastest_commit_ns.swap(0, Relaxed));
             governor.observe(now_ns, self.totals(), fastest.filter(|ns| *ns > 0).min());
             window.resize(governor.policy().window);
@@ -140,6 +155,10 @@ impl Meter {
             bytes: sum(|it| &it.bytes),
             written_bytes: sum(|it| &it.written_bytes),
             indebted_bytes: sum(|it| &it.indebted_bytes),
+            received: Received {
+                bytes: sum(|it| &it.received),
+                with_full_window: sum(|it| &it.received_with_full_window),
+            },
             operations: sum(|it| &it.operations),
             queued_ns: sum(|it| &it.queued_ns),
             commits: sum(|it| &it.commits),

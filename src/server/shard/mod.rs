@@ -103,6 +103,7 @@ use memory::Memory;
 use peers::Peers;
 use ringlog_api::streams_group_heartbeat::internal_topics;
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::io::Received;
 use ringlog_machine::cluster::config::BrokerConfig;
 use ringlog_machine::cluster::metadata::sharding::Sharding;
 use ringlog_machine::cluster::metadata::{Image, ImageChange};
@@ -114,7 +115,7 @@ use ringlog_machine::data_plane::replica::{ReplicaManager, ShardIdentity, TopicV
 use ringlog_machine::shard::ShardMachine;
 use ringlog_storage::store::Store;
 use ringlog_wire::TopicRef;
-use std::cell::{Ref, RefCell, RefMut};
+use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
 use storage_io::StorageIo;
@@ -155,6 +156,7 @@ pub struct Shard {
 /// The state that APIs keep on the shard of the client's connection.
 struct Requests {
     produces: produce::forward::Forwarded,
+    received: Cell<Received>,
     outboxes: outbox::Outboxes,
     fetches: fetch::Fetches,
     shares: share::ShareState,
@@ -211,6 +213,7 @@ impl Shard {
         let session_ms = node.settings.quorum.broker_session_ms;
         let requests = Requests {
             produces: produce::forward::Forwarded::default(),
+            received: Cell::default(),
             outboxes: outbox::Outboxes::new(node.shards),
             fetches: fetch::Fetches::new((config.fetch_session_slots as usize).div_ceil(node.shards)),
             shares: share::ShareState::default(),

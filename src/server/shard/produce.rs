@@ -19,6 +19,7 @@ use ringlog_api::transactions::mark_abortable;
 use ringlog_machine::base::budget::Reservation;
 use ringlog_machine::base::connection::{CloseReason, RequestId};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::io::Received;
 use ringlog_machine::base::time::Time;
 use ringlog_machine::base::topics::is_internal;
 use ringlog_machine::data_plane::replica::{
@@ -140,6 +141,11 @@ pub(super) fn start(
     reservation: Reservation,
 ) {
     shard.counters().produce_requests.increment();
+    let (bytes, is_full) = (reservation.bytes() as u64, conn.machine.borrow_mut().on_produce());
+    shard.requests.received.update(|total| Received {
+        bytes: total.bytes + bytes,
+        with_full_window: total.with_full_window + if is_full { bytes } else { 0 },
+    });
     let (partitions, adds) = (request.partition_count as usize, context.version >= ADDS_PARTITIONS_SINCE);
     let produce = Rc::new(Produce {
         conn: Rc::downgrade(conn),

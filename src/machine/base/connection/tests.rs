@@ -46,6 +46,22 @@ fn responses_leave_in_the_order_of_requests() {
 }
 
 #[test]
+fn only_a_client_with_five_requests_in_flight_has_a_full_window() {
+    for (in_flight, is_full) in [(1, false), (4, false), (5, true), (6, false)] {
+        let mut connection = Conn::new(0, Limits { in_flight_max: 10, ..LIMITS });
+        let produce = |_| {
+            quick(&mut connection);
+            connection.on_produce()
+        };
+        assert_eq!(
+            (0..in_flight).map(produce).collect::<Vec<_>>().pop(),
+            Some(is_full),
+            "{in_flight} requests"
+        );
+    }
+}
+
+#[test]
 fn a_silent_request_takes_no_slot_but_counts_in_flight() {
     let mut connection = connection();
     let silent = connection.open(0, Response::Never, Access::Exclusive);

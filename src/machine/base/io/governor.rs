@@ -15,6 +15,7 @@
 //! Contract of [`Governor`]: call [`observe`](Governor::observe) about every [`PERIOD_NS`]. Then give the volumes the pace of
 //! its [`policy`](Governor::policy), and the drive's [`Window`](super::Window) the size.
 
+use super::estimate::Estimate;
 use super::limits::{Limit, Limits, Rates, Totals, UNQUEUED_NS_MIN};
 use ringlog_storage::store::{DIRECT_RUN_BYTES, Pace, TURN_RUNS_MAX, TurnSize};
 use ringlog_storage::wal::writer::COMMIT_BYTES;
@@ -45,8 +46,6 @@ const OPERATION_WEIGHT_MAX: f64 = 1.0;
 const OPERATION_WEIGHT_STEPS: (f64, f64) = (0.1, 0.05);
 /// A crowded window grows below the first share of the limit on operations, and shrinks above the second.
 const CROWDED_SHARES: (f64, f64) = (0.85, 0.95);
-/// The bytes that a saturated drive writes per byte of gathered batches: with their frames, and the file system's journal.
-const GATHERED_COST: f64 = 1.1;
 /// The reported rates are averages over about this many periods.
 const REPORTED_PERIODS: f64 = 15.0;
 
@@ -136,6 +135,7 @@ pub struct Governor {
     gathering: Gathering,
     /// The window for all commits, while the drive is crowded.
     crowded: Option<usize>,
+    estimate: Estimate,
 }
 
 impl Governor {
@@ -152,7 +152,13 @@ impl Governor {
             operation_weight: 0.0,
             gathering: Gathering { hold_ns: HOLD_NS.0, ..Gathering::default() },
             crowded: None,
+            estimate: Estimate::default(),
         }
+    }
+
+    /// Takes over the [estimate](Headroom::produce_bytes_per_second_max) of an earlier process.
+    pub fn resume(&mut self, produce_bytes_per_second_max: u64) {
+        self.estimate.earlier = Some(produce_bytes_per_second_max as f64);
     }
 
     /// `fastest_commit_ns` is of the [small](SMALL_COMMIT_BYTES) commits since the last call, if there were any.
@@ -182,6 +188,11 @@ impl Governor {
         let is_shown = limit.is_some() && sustained.has_large_operations();
         let bytes_per_s = if is_shown { Some(sustained.bytes) } else { self.limits.bytes.limit() };
         self.gathering.observe(now_ns, &sustained, bytes_per_s);
+        // Beside a backlog read, the producers' rate says nothing about the drive.
+        let is_limiting = self.gathering.needed_ns == Some(now_ns)
+            && self.gathering.saturated_periods == LASTING_PERIODS
+            && self.average.indebted_bytes < self.average.appended / 10.0;
+        self.estimate.observe(&self.average, is_limiting);
         self.crowded = match self.crowded {
             Some(window) => self.resized(window, &rates),
             None => self.first_window(limit, &sustained),
@@ -253,17 +264,14 @@ impl Governor {
         let highest = shares.into_iter().flatten().max_by(|a, b| a.0.total_cmp(&b.0));
         // Rates decay for ever, and never reach 0.
         let per_appended = |rate: f64| (appended >= 1_000.0).then(|| rate / appended);
-        let cost = GATHERED_COST + (2.0 - GATHERED_COST) * per_appended(passed).unwrap_or(0.0);
+        let bytes_per_s_max =
+            self.estimate.bytes_per_s(self.limits.written_bytes.limit(), per_appended(passed).unwrap_or(0.0));
         Headroom {
             used_ratio: highest.map(|(share, _)| share.min(1.0)),
             limit: highest.map(|(_, limit)| limit),
             write_amplification: per_appended(written_bytes),
             produce_bytes_per_second: appended as u64,
-            produce_bytes_per_second_max: self
-                .limits
-                .written_bytes
-                .limit()
-                .map(|limit| (limit / cost).max(appended) as u64),
+            produce_bytes_per_second_max: bytes_per_s_max.map(|rate| rate.max(appended) as u64),
             is_gathering: self.gathering.needed_ns.is_some(),
         }
     }

@@ -27,7 +27,7 @@ const FAR_FROM_PEAK: f64 = 0.6;
 /// Beside writes, a read byte counts as this many written ones. Drives read at most about twice as fast as they write.
 const READ_WEIGHT: f64 = 0.5;
 /// A drive that keeps up at this multiple of a limit does not have that limit.
-const REFUTING_FACTOR: f64 = 1.2;
+pub(super) const REFUTING_FACTOR: f64 = 1.2;
 /// Operations of this mean size or less never use up a drive's bytes.
 const SMALL_BYTES: f64 = 8192.0;
 /// Those of a mean size up to this one have used them up at [`NEAR_PEAK`]. The peak is then not lowered: the governor seeks
@@ -55,6 +55,14 @@ pub fn queued_ns(began_ns: u64, ended_ns: u64, previous_ns: u64, latency_ns: u64
     ended_ns.saturating_sub(previous_ns.max(began_ns + (2 * latency_ns).max(UNQUEUED_NS_MIN)))
 }
 
+/// The bytes of Produce requests since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Received {
+    pub bytes: u64,
+    /// Those of clients that [wait for responses](crate::base::connection::Connection::on_produce).
+    pub with_full_window: u64,
+}
+
 /// What a drive has done since the start.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Totals {
@@ -70,6 +78,8 @@ pub struct Totals {
     /// The sum of the commits' durations.
     pub commit_ns: u64,
     pub appends: AppendTotals,
+    /// On all drives.
+    pub received: Received,
 }
 
 /// The change of the [`Totals`] per second.
@@ -85,6 +95,8 @@ pub(super) struct Rates {
     pub appended: f64,
     pub logged: f64,
     pub passed: f64,
+    pub received: f64,
+    pub received_with_full_window: f64,
 }
 
 impl Rates {
@@ -102,6 +114,8 @@ impl Rates {
             appended: rate(|it| it.appends.appended),
             logged: rate(|it| it.appends.logged),
             passed: rate(|it| it.appends.passed),
+            received: rate(|it| it.received.bytes),
+            received_with_full_window: rate(|it| it.received.with_full_window),
         }
     }
 
@@ -118,6 +132,11 @@ impl Rates {
             appended: combine(self.appended, other.appended),
             logged: combine(self.logged, other.logged),
             passed: combine(self.passed, other.passed),
+            received: combine(self.received, other.received),
+            received_with_full_window: combine(
+                self.received_with_full_window,
+                other.received_with_full_window,
+            ),
         }
     }
 

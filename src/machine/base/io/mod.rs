@@ -5,6 +5,7 @@
 //! | `cost` | how long operations take, estimated from their completions |
 //! | `limits` | the drive's limits on bytes and operations, learned from completions |
 //! | `governor` | how producers' records are written, and how much room the drive has left |
+//! | `estimate` | the rate of appends at which the drive saturates |
 //! | `window`, `turns` | which shard has the next turn at a drive that is short of time; the turns that one volume holds |
 //! | `health` | whether the drive is slow, stalled, hung or full |
 //! | `pressure` | whether a shard's writes are a load or a trickle |
@@ -12,6 +13,7 @@
 //! | `trash` | the steps that free a removed file, and their debt |
 
 mod cost;
+mod estimate;
 mod governor;
 mod health;
 mod limits;
@@ -24,7 +26,7 @@ mod window;
 pub use cost::Operation;
 pub use governor::{Governor, Headroom, PERIOD_NS, Policy, SMALL_COMMIT_BYTES};
 pub use health::{DriveCheck, DriveState, DriveTimeouts, RunningReads, WriteWatch, Writes, slow_ms};
-pub use limits::{Limit, Totals, operations, queued_ns};
+pub use limits::{Limit, Received, Totals, operations, queued_ns};
 pub use pressure::Pressure;
 pub use scheduler::{
     DEBT_DOUBLINGS, Grant, IDLE_AFTER_NS, Load, PATIENCE_SLICES, Request, SLICE_NS_MIN, Scheduler,
