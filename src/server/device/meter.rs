@@ -29,6 +29,7 @@ struct Counts {
     bytes: AtomicU64,
     written_bytes: AtomicU64,
     indebted_bytes: AtomicU64,
+    awaited_bytes: AtomicU64,
     operations: AtomicU64,
     queued_ns: AtomicU64,
     commits: AtomicU64,
@@ -59,6 +60,7 @@ pub(crate) struct Meter {
     /// When the last period ended.
     observed_ns: AtomicU64,
     latency_ns: AtomicU64,
+    appended_bytes_per_s: AtomicU64,
 }
 
 impl Meter {
@@ -70,6 +72,7 @@ impl Meter {
             last_completion_ns: Padded::default(),
             observed_ns: AtomicU64::new(0),
             latency_ns: AtomicU64::new(0),
+            appended_bytes_per_s: AtomicU64::new(0),
         }
     }
 
@@ -92,6 +95,11 @@ impl Meter {
     pub fn on_background(&self, piece: Completion, is_write: bool, has_debt: bool) {
         self.count(&self.background, piece, is_write);
         self.background.indebted_bytes.fetch_add(if has_debt { piece.bytes } else { 0 }, Relaxed);
+    }
+
+    /// A background read had debt, and was for a consumer or a follower.
+    pub fn on_awaited(&self, bytes: u64) {
+        self.background.awaited_bytes.fetch_add(bytes, Relaxed);
     }
 
     fn count(&self, counts: &Counts, Completion { bytes, began_ns, ended_ns }: Completion, is_write: bool) {
@@ -127,6 +135,11 @@ impl Meter {
         self.lock().earlier_bytes_per_s = Some(produce_bytes_per_second_max);
     }
 
+    /// What leaders and followers have lately appended.
+    pub fn appended_bytes_per_s(&self) -> u64 {
+        self.appended_bytes_per_s.load(Relaxed)
+    }
+
     /// Ends the period if that is due. Returns when the last one ended; the [`pace`](Self::pace) changes only then.
     pub fn observe(&self, now_ns: u64, commits_in_flight: usize) -> u64 {
         let is_due = || now_ns >= self.observed_ns.load(Relaxed) + PERIOD_NS;
@@ -142,6 +155,7 @@ impl Meter {
             governor.observe(now_ns, self.totals(), fastest.filter(|ns| *ns > 0).min());
             window.resize(governor.policy().window);
             self.latency_ns.store(governor.latency_ns(), Relaxed);
+            self.appended_bytes_per_s.store(governor.headroom().produce_bytes_per_second, Relaxed);
             self.observed_ns.store(now_ns, Relaxed);
         }
         self.observed_ns.load(Relaxed)
@@ -155,6 +169,7 @@ impl Meter {
             bytes: sum(|it| &it.bytes),
             written_bytes: sum(|it| &it.written_bytes),
             indebted_bytes: sum(|it| &it.indebted_bytes),
+            awaited_bytes: sum(|it| &it.awaited_bytes),
             received: Received {
                 bytes: sum(|it| &it.received),
                 with_full_window: sum(|it| &it.received_with_full_window),

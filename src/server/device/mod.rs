@@ -278,6 +278,12 @@ impl Drop for Turn<'_> {
                 && self.device.shards.iter().any(|load| load.debts[self.class as usize].load(Relaxed) > 0);
             let piece = Completion { bytes: self.grant.bytes, began_ns: self.started_ns, ended_ns: now_ns };
             self.device.meter.on_background(piece, self.operation == Operation::Write, has_debt);
+            if has_debt
+                && self.operation == Operation::Read
+                && matches!(self.class, Class::Read | Class::Copy)
+            {
+                self.device.meter.on_awaited(piece.bytes);
+            }
         }
         self.device.step(self.device.lock(), |scheduler| scheduler.finish(self.grant, took_ns));
     }

@@ -23,7 +23,7 @@ use ringlog_machine::base::connection::RequestId;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::base::latency::Stage;
 use ringlog_machine::cluster::config::BrokerConfig;
-use ringlog_machine::data_plane::fetch::{CatchUp, Position, Request};
+use ringlog_machine::data_plane::fetch::{CatchUp, Request};
 use ringlog_machine::data_plane::fetch_session::{
     FetchParams, FetchPartition, FetchRequest as SessionRequest, FetchSessions, INITIAL_EPOCH, NO_SESSION,
     PartitionResult, owner_shard, session_id_candidate,
@@ -38,7 +38,7 @@ use ringlog_wire::TopicRef;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
-use steps::{Outcome, Partitions};
+use steps::{FilesRead, Outcome, Partitions};
 use subscriber::Subscriber;
 use uuid::Uuid;
 
@@ -129,25 +129,16 @@ impl Fetches {
     }
 
     /// Records the progress of a connection whose response has read files.
-    fn on_files_read(
-        &self,
-        connection: u64,
-        now_ms: u64,
-        Outcome { parts, reads, reading_ms, .. }: &Outcome,
-    ) {
-        let Some(reading_ms) = *reading_ms else { return };
-        let positions = parts.iter().filter(|part| reads[part.index].has_more).map(|part| Position {
-            key: part.key,
-            offset: part.params.fetch_offset,
-            high_watermark: reads[part.index].high_watermark,
-        });
-        if self
-            .catch_ups
-            .borrow_mut()
-            .entry(connection)
-            .or_default()
-            .on_response(now_ms, reading_ms, positions)
-        {
+    fn on_files_read(&self, connection: u64, now_ms: u64, Outcome { reads, files, .. }: &Outcome) {
+        let Some(FilesRead { reading_ms, appended_bytes_per_s }) = *files else { return };
+        let bytes = reads.iter().map(|read| read.bytes).sum();
+        let mut catch_ups = self.catch_ups.borrow_mut();
+        if catch_ups.entry(connection).or_default().on_response(
+            now_ms,
+            reading_ms,
+            bytes,
+            appended_bytes_per_s,
+        ) {
             self.behind_until_ms.update(|until_ms| until_ms.max(now_ms + reading_ms + CatchUp::LIFETIME_MS));
         }
     }

@@ -44,6 +44,8 @@ pub struct TurnSize {
     pub bytes: u64,
     /// The bytes that the drive writes in the time of one operation.
     pub operation_bytes: u64,
+    /// Batches are gathered only to leave the drive to readers: the producers could also write everything twice.
+    pub is_for_readers: bool,
 }
 
 /// The bytes of a volume's batches since the start.

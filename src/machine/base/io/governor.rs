@@ -4,7 +4,7 @@
 //!
 //! | State | Begins when | Ends when | Effect |
 //! |---|---|---|---|
-//! | gathering | the load, with its logged bytes counted twice, nears the limit on bytes | the load has for a while been low enough to be written twice | batches wait for their partition's turn, and are written once |
+//! | gathering | the load, with its logged bytes counted twice, nears the limit on bytes; or readers that are behind get too little | the load has for a while been low enough to be written twice, and no such reader is left | batches wait for their partition's turn, and are written once |
 //! | crowded | the commits of many shards use up the operations | operations are left even with the full window | every commit waits for a turn |
 //!
 //! Gathering ends by the load and not by debt: debt disappears as soon as bytes are written once, so that would oscillate.
@@ -28,6 +28,10 @@ pub const SMALL_COMMIT_BYTES: u64 = 32 << 10;
 const SECOND_NS: u64 = 1_000_000_000;
 /// Gathering begins above the first share of the limit on bytes, and may end below the second.
 const GATHERING_SHARES: (f64, f64) = (0.8, 0.7);
+/// It also begins for readers with debt who get less than this multiple of the logged bytes, which it would free for them...
+const READERS_PER_LOGGED: f64 = 2.0;
+/// ... if the drive queues for this share of the time. Otherwise it is not the drive that limits them.
+const READERS_QUEUED_SHARE: f64 = 0.1;
 /// The load must fit for the first of these times. That doubles, up to the second, whenever gathering begins again soon.
 const HOLD_NS: (u64, u64) = (SECOND_NS, 640 * SECOND_NS);
 /// A saturation lasts if this many more periods were saturated than not.
@@ -104,12 +108,21 @@ impl Gathering {
         // Producers that wait for a saturated drive show less than their load.
         let is_limiting = self.saturated_periods == LASTING_PERIODS
             && limit.is_some_and(|limit| rates.appended > limit / 10.0);
+        // The scheduler lets readers wait instead of commits, so a drive that they use up need not look saturated.
+        let has_readers = rates.awaited_bytes > 0.0;
+        let starves_readers = has_readers
+            && rates.awaited_bytes < READERS_PER_LOGGED * rates.logged
+            && rates.queued_share >= READERS_QUEUED_SHARE;
         match self.needed_ns {
-            None if exceeds(rates.appended + rates.logged, begin_share) && is_logging => {
+            None if starves_readers
+                || (exceeds(rates.appended + rates.logged, begin_share) && is_logging) =>
+            {
                 self.hold_ns = if is_soon { HOLD_NS.1.min(2 * self.hold_ns) } else { HOLD_NS.0 };
                 self.needed_ns = Some(now_ns);
             }
-            Some(_) if exceeds(2.0 * rates.appended, end_share) => self.needed_ns = Some(now_ns),
+            Some(_) if has_readers || exceeds(2.0 * rates.appended, end_share) => {
+                self.needed_ns = Some(now_ns)
+            }
             Some(needed_ns) if now_ns >= needed_ns + self.hold_ns && !is_limiting => {
                 (self.needed_ns, self.ended_ns) = (None, Some(now_ns))
             }
@@ -247,10 +260,9 @@ impl Governor {
         let least_bytes = bytes.min(TURN_RUNS_MAX * operation_bytes.max(DIRECT_RUN_BYTES / 2));
         let window =
             (TURNS_MIN * (wanted_bytes / least_bytes).max(1) as usize).max(self.crowded.unwrap_or(0));
-        Policy {
-            pace: Pace { gathering: Some(TurnSize { bytes, operation_bytes }), commits_take_turns },
-            window,
-        }
+        let is_for_readers = self.previous.awaited_bytes > 0.0 && 2.0 * self.average.appended < bytes_per_s;
+        let size = TurnSize { bytes, operation_bytes, is_for_readers };
+        Policy { pace: Pace { gathering: Some(size), commits_take_turns }, window }
     }
 
     #[must_use]
@@ -299,6 +311,34 @@ mod tests {
                 governor.headroom().produce_bytes_per_second_max.map(|bytes| bytes / 1_000_000)
             });
         assert_eq!(estimates_mb, [None, Some(31), Some(31), Some(31), Some(31)]);
+    }
+
+    #[test]
+    fn producers_gather_while_readers_wait_for_the_drive() {
+        // MB/s that readers with debt get, percent of the time with a queue, and whether batches are gathered then.
+        let phases =
+            [(0, 40, false), (40, 5, false), (100, 40, false), (40, 40, true), (100, 5, true), (0, 5, false)];
+        let (mut governor, mut totals, mut now_ns) = (Governor::new(1, 4), Totals::default(), 0);
+        for (awaited_mb, queued_percent, is_gathering) in phases {
+            for _ in 0..20 {
+                let [awaited, appended] = [awaited_mb, 45].map(|mb: u64| mb * PERIOD_NS / 1_000);
+                let logged = if governor.headroom().is_gathering { 0 } else { appended };
+                totals.bytes += awaited + appended + logged;
+                totals.operations += 150;
+                totals.indebted_bytes += awaited;
+                totals.awaited_bytes += awaited;
+                totals.queued_ns += PERIOD_NS * queued_percent / 100;
+                totals.appends.appended += appended;
+                totals.appends.logged += logged;
+                now_ns += PERIOD_NS;
+                governor.observe(now_ns, totals, None);
+            }
+            assert_eq!(
+                governor.headroom().is_gathering,
+                is_gathering,
+                "{awaited_mb} MB/s, {queued_percent} %"
+            );
+        }
     }
 
     #[test]

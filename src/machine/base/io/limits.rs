@@ -71,6 +71,8 @@ pub struct Totals {
     pub written_bytes: u64,
     /// The bytes of background work that had debt, apart from the second write of logged records.
     pub indebted_bytes: u64,
+    /// The part of them that was read for consumers and followers.
+    pub awaited_bytes: u64,
     pub operations: u64,
     /// The time in which some operation had been at the drive for longer than its latency explains.
     pub queued_ns: u64,
@@ -88,6 +90,7 @@ pub(super) struct Rates {
     pub bytes: f64,
     pub written_bytes: f64,
     pub indebted_bytes: f64,
+    pub awaited_bytes: f64,
     pub operations: f64,
     pub queued_share: f64,
     pub commits: f64,
@@ -107,6 +110,7 @@ impl Rates {
             bytes: rate(|it| it.bytes),
             written_bytes: rate(|it| it.written_bytes),
             indebted_bytes: rate(|it| it.indebted_bytes),
+            awaited_bytes: rate(|it| it.awaited_bytes),
             operations: rate(|it| it.operations),
             queued_share: rate(|it| it.queued_ns) / 1e9,
             commits: rate(|it| it.commits),
@@ -125,6 +129,7 @@ impl Rates {
             bytes: combine(self.bytes, other.bytes),
             written_bytes: combine(self.written_bytes, other.written_bytes),
             indebted_bytes: combine(self.indebted_bytes, other.indebted_bytes),
+            awaited_bytes: combine(self.awaited_bytes, other.awaited_bytes),
             operations: combine(self.operations, other.operations),
             queued_share: combine(self.queued_share, other.queued_share),
             commits: combine(self.commits, other.commits),

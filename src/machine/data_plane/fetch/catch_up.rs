@@ -1,30 +1,20 @@
-//! Finds the consumers that the drive keeps from catching up. Their reads get [debt](CatchUp::DEBT), as flushes do.
+//! Finds the consumers that producers keep from the drive. Their reads get [debt](CatchUp::DEBT), as flushes do.
 //!
-//! A consumer is *falling behind* if it spends most of its time waiting for files, and still gains little or nothing on the
-//! producers of its partitions. One that is slow by itself, or that gains anyway, does not count: producers would pay for
-//! nothing.
+//! A consumer is *falling behind* if it spends most of its time waiting for files, and still reads little more than the
+//! producers append, to whichever topic. Those can make room by writing their bytes once. A consumer that is slow by itself,
+//! or that is fast anyway, does not count: producers would pay for nothing.
 
-use ringlog_storage::PartitionKey;
 use ringlog_storage::background::Debt;
 
 /// A consumer is judged after this long.
 const PERIOD_MS: u64 = 500;
-/// It falls behind below the first multiple of its producers' rate, and stops above the second. The debt itself raises its
+/// It falls behind below the first multiple of the producers' rate, and stops above the second. The debt itself raises its
 /// rate, so a single threshold would oscillate.
 const RATE_MULTIPLES: (f64, f64) = (1.25, 2.0);
 
-/// Where a consumer is in a partition that has more records than a response holds.
-#[derive(Clone, Copy, Debug)]
-pub struct Position {
-    pub key: PartitionKey,
-    pub offset: i64,
-    pub high_watermark: i64,
-}
-
-/// The progress of one connection's consumer. It has an entry for at most each replica on the broker.
+/// The progress of one connection's consumer.
 #[derive(Default)]
 pub struct CatchUp {
-    positions: hashbrown::HashMap<PartitionKey, Position, foldhash::fast::FixedState>,
     period: Option<Period>,
     is_falling_behind: bool,
 }
@@ -32,9 +22,7 @@ pub struct CatchUp {
 struct Period {
     began_ms: u64,
     reading_ms: u64,
-    /// In offsets.
-    consumed: i64,
-    produced: i64,
+    bytes: usize,
 }
 
 impl CatchUp {
@@ -44,31 +32,25 @@ impl CatchUp {
     /// The debt lasts for the time that the consumer's last response has waited for files, and this long.
     pub const LIFETIME_MS: u64 = 2_000;
 
-    /// A response has waited `reading_ms` for files. Returns whether the consumer is falling behind.
+    /// A response of `bytes` has waited `reading_ms` for files. Returns whether the consumer is falling behind.
     pub fn on_response(
         &mut self,
         now_ms: u64,
         reading_ms: u64,
-        positions: impl Iterator<Item = Position>,
+        bytes: usize,
+        appended_bytes_per_s: u64,
     ) -> bool {
         let began_ms = now_ms.saturating_sub(reading_ms);
-        let period = self.period.get_or_insert(Period { began_ms, reading_ms: 0, consumed: 0, produced: 0 });
+        let period = self.period.get_or_insert(Period { began_ms, reading_ms: 0, bytes: 0 });
         period.reading_ms += reading_ms;
-        for now in positions {
-            // A consumer that has gone back starts over.
-            if let Some(before) =
-                self.positions.insert(now.key, now).filter(|before| before.offset <= now.offset)
-            {
-                period.consumed += now.offset - before.offset;
-                period.produced += now.high_watermark - before.high_watermark;
-            }
-        }
+        period.bytes += bytes;
         let elapsed_ms = now_ms - period.began_ms;
         if elapsed_ms >= PERIOD_MS {
             let multiple = if self.is_falling_behind { RATE_MULTIPLES.1 } else { RATE_MULTIPLES.0 };
-            self.is_falling_behind = 2 * period.reading_ms >= elapsed_ms
-                && (period.consumed as f64) < multiple * period.produced as f64;
-            *period = Period { began_ms: now_ms, reading_ms: 0, consumed: 0, produced: 0 };
+            let appended_bytes = appended_bytes_per_s as f64 * elapsed_ms as f64 / 1e3;
+            self.is_falling_behind =
+                2 * period.reading_ms >= elapsed_ms && (period.bytes as f64) < multiple * appended_bytes;
+            *period = Period { began_ms: now_ms, reading_ms: 0, bytes: 0 };
         }
         self.is_falling_behind
     }
@@ -89,8 +71,6 @@ mod tests {
     #[test]
     fn only_a_consumer_that_waits_for_the_drive_and_gains_little_is_falling_behind() {
         let (mut catch_up, mut now_ms) = (CatchUp::default(), 0);
-        let key = PartitionKey { topic: uuid::Uuid::nil(), partition: 0 };
-        let mut position = Position { key, offset: 0, high_watermark: 1_000_000 };
         for (consumed, produced, reading_ms, expected) in [
             (150, 100, 90, false),
             (50, 100, 10, false),
@@ -102,9 +82,7 @@ mod tests {
             let mut is_falling_behind = !expected;
             for _ in 0..10 {
                 now_ms += 100;
-                position.offset += consumed;
-                position.high_watermark += produced;
-                is_falling_behind = catch_up.on_response(now_ms, reading_ms, [position].into_iter());
+                is_falling_behind = catch_up.on_response(now_ms, reading_ms, consumed, 10 * produced);
             }
             assert_eq!(is_falling_behind, expected, "{consumed} of {produced}, in {reading_ms} ms");
         }

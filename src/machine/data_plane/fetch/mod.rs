@@ -26,7 +26,7 @@
 mod catch_up;
 pub mod mutant;
 
-pub use catch_up::{CatchUp, Position};
+pub use catch_up::CatchUp;
 
 use crate::base::error::ErrorCode;
 use crate::cluster::security::throttle::must_read_again;

@@ -26,8 +26,16 @@ pub(super) struct Outcome {
     /// The results of all partitions.
     pub reads: Vec<PartitionRead>,
     pub held: Option<Held>,
-    /// The time spent waiting for files, if any were read.
-    pub reading_ms: Option<u64>,
+    pub files: Option<FilesRead>,
+}
+
+/// A response's reads of files.
+#[derive(Clone, Copy, Default)]
+pub(super) struct FilesRead {
+    /// The time spent waiting for them.
+    pub reading_ms: u64,
+    /// The rate of appends on the busiest of their drives.
+    pub appended_bytes_per_s: u64,
 }
 
 impl Fetch {
@@ -52,7 +60,7 @@ impl Fetch {
     ) -> Outcome {
         let (mut machine, mut step) = FetchMachine::start(request, resumed, self.status());
         let (mut parts, mut shards, mut carried) = (Vec::new(), Vec::new(), None);
-        let (mut held, mut reading_ms, mut has_planned): (Option<Held>, Option<u64>, bool) =
+        let (mut held, mut files, mut has_planned): (Option<Held>, Option<FilesRead>, bool) =
             (None, None, false);
         loop {
             held.take_if(|_| machine.memory() == 0);
@@ -101,10 +109,15 @@ impl Fetch {
                 Step::ReadFiles { deadline_ms } => {
                     // A backup takes an empty response for a fault of the leader.
                     let deadline_ms = matches!(partitions, Partitions::Session(_)).then_some(deadline_ms);
-                    let began_ms = monotonic_ms();
+                    let (began_ms, files) = (monotonic_ms(), files.get_or_insert_default());
+                    for file in machine.reads_mut().iter().filter_map(|read| read.from_file.as_ref()) {
+                        let meter = &self.shard.shared.data_dirs[file.segment.location.volume()].device.meter;
+                        files.appended_bytes_per_s =
+                            files.appended_bytes_per_s.max(meter.appended_bytes_per_s());
+                    }
                     self.read_files(machine.reads_mut(), deadline_ms).await;
                     let status = self.status();
-                    *reading_ms.get_or_insert(0) += status.now_ms - began_ms;
+                    files.reading_ms += status.now_ms - began_ms;
                     machine.on_files_read(status)
                 }
                 Step::LoadAborted => {
@@ -116,7 +129,7 @@ impl Fetch {
                     if matches!(partitions, Partitions::Session(_)) {
                         self.remember_starved_shard(&shards, &reads);
                     }
-                    return Outcome { parts, reads, held, reading_ms };
+                    return Outcome { parts, reads, held, files };
                 }
             };
         }

@@ -14,8 +14,10 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use uuid::Uuid;
 
-const GATHERING: Pace =
-    Pace { gathering: Some(TurnSize { bytes: 64 << 10, operation_bytes: 0 }), commits_take_turns: false };
+const GATHERING: Pace = Pace {
+    gathering: Some(TurnSize { bytes: 64 << 10, operation_bytes: 0, is_for_readers: false }),
+    commits_take_turns: false,
+};
 
 fn gather(store: &mut Store<Vec<u8>>) {
     store.volume_mut(VolumeIx::FIRST).set_pace(GATHERING);
@@ -191,7 +193,7 @@ fn runs_below_the_threshold_do_not_pile_up_in_the_wal() {
     let ix = life.open(KEY, LogSettings::default());
     gather(&mut life.store);
     let mut is_logged = |operation_bytes| {
-        let gathering = Some(TurnSize { bytes: 1 << 20, operation_bytes });
+        let gathering = Some(TurnSize { bytes: 1 << 20, operation_bytes, is_for_readers: false });
         life.store.volume_mut(VolumeIx::FIRST).set_pace(Pace { gathering, ..GATHERING });
         let before = life.store.volume(VolumeIx::FIRST).append_totals().logged;
         assert!(is_gathered(&mut life.store, ix, 16 << 10));

@@ -82,7 +82,10 @@ impl<B: CommitBuffer> Volume<B> {
                 // in one round would stall the producers, so a turn takes one such write, on top of its size.
                 let carried = log.active.carried_bytes(log.active.bytes - log.direct.gathered.bytes);
                 let carries_much = carried > (size.bytes / 4).max(DIRECT_RUN_BYTES);
-                let written = self.write_run(ix, log, size.bytes, !(carries_much && has_carried));
+                // Readers leave the producers no time to make up for it, so then it waits until their queue fits a turn.
+                let may_carry =
+                    !has_carried && (!size.is_for_readers || self.wal.gathered_bytes() <= size.bytes);
+                let written = self.write_run(ix, log, size.bytes, may_carry || !carries_much);
                 has_carried |= written.is_direct && carries_much;
                 bytes += written.bytes + if written.is_direct && !carries_much { carried } else { 0 };
                 runs += u64::from(written.is_direct);
