@@ -108,9 +108,7 @@ fn print_classes(classes: &[ClassReport]) -> Result<(), Failure> {
     }
     table.print()?;
     if classes.iter().any(|row| row.class == Class::Read.name() && row.debt > 0.0) {
-        print_line(
-            "Producers are paying for a backlog: a consumer would not catch up without more of the drive.",
-        )?;
+        print_line("Producers are paying for a backlog: a consumer that is behind gets more of the drive.")?;
     }
     Ok(())
 }

@@ -14,6 +14,7 @@ const INTERVAL_MS: u64 = 5_000;
 const CHANGE_PART: u64 = 20;
 
 pub(super) struct StoredHeadroom {
+    /// The file's content; 0 if there is no estimate.
     bytes_per_s: u64,
     next_ms: u64,
 }
@@ -32,8 +33,10 @@ impl StoredHeadroom {
             return;
         }
         self.next_ms = monotonic_ms() + INTERVAL_MS;
-        let has_changed = |rate: &u64| rate.abs_diff(self.bytes_per_s) > self.bytes_per_s / CHANGE_PART;
-        let Some(rate) = meter.headroom().produce_bytes_per_second_max.filter(has_changed) else { return };
+        let rate = meter.headroom().produce_bytes_per_second_max.unwrap_or(0);
+        if rate.abs_diff(self.bytes_per_s) <= self.bytes_per_s / CHANGE_PART {
+            return;
+        }
         let file = disk.make_dirs(parent(HEADROOM)).and_then(|()| disk.open(HEADROOM, Open::Replace));
         match file.and_then(|file| file.write_at(0, format!("{rate}\n").as_bytes())) {
             Ok(()) => self.bytes_per_s = rate,

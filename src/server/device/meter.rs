@@ -191,7 +191,11 @@ impl Meter {
     }
 
     pub fn headroom(&self) -> Headroom {
-        self.lock().governor.as_ref().map(Governor::headroom).unwrap_or_default()
+        let state = self.lock();
+        let mut headroom = state.governor.as_ref().map(Governor::headroom).unwrap_or_default();
+        headroom.produce_bytes_per_second_max =
+            headroom.produce_bytes_per_second_max.or(state.earlier_bytes_per_s);
+        headroom
     }
 
     /// Releases `finished` turns, and queues a request. Returns the writers that get a turn now.

@@ -7,7 +7,7 @@
 //! | gathering | the load, with its logged bytes counted twice, nears the limit on bytes; or readers that are behind get too little | the load has for a while been low enough to be written twice, and no such reader is left | batches wait for their partition's turn, and are written once |
 //! | crowded | the commits of many shards use up the operations | operations are left even with the full window | every commit waits for a turn |
 //!
-//! Gathering ends by the load and not by debt: debt disappears as soon as bytes are written once, so that would oscillate.
+//! The debt of flushes does not decide the end: it disappears as soon as bytes are written once, so that would oscillate.
 //!
 //! It also hides that the drive has become faster. So it relies on a limit only after a lasting saturation, and only for a
 //! while. Otherwise one slow moment of a shared or virtual drive would raise the latency for good.
@@ -61,7 +61,7 @@ pub struct Policy {
     pub window: usize,
 }
 
-/// How close a drive is to its limit. A figure is `None` until the drive has been saturated once.
+/// How close a drive is to its limit. A figure is `None` while the limit is not known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Headroom {
     /// The share of the drive's time that is used, from 0 to 1.
@@ -114,12 +114,11 @@ impl Gathering {
             && rates.awaited_bytes < READERS_PER_LOGGED * rates.logged
             && rates.queued_share >= READERS_QUEUED_SHARE;
         match self.needed_ns {
-            None if starves_readers
-                || (exceeds(rates.appended + rates.logged, begin_share) && is_logging) =>
-            {
+            None if exceeds(rates.appended + rates.logged, begin_share) && is_logging => {
                 self.hold_ns = if is_soon { HOLD_NS.1.min(2 * self.hold_ns) } else { HOLD_NS.0 };
                 self.needed_ns = Some(now_ns);
             }
+            None if starves_readers => self.needed_ns = Some(now_ns),
             Some(_) if has_readers || exceeds(2.0 * rates.appended, end_share) => {
                 self.needed_ns = Some(now_ns)
             }
@@ -171,7 +170,7 @@ impl Governor {
 
     /// Takes over the [estimate](Headroom::produce_bytes_per_second_max) of an earlier process.
     pub fn resume(&mut self, produce_bytes_per_second_max: u64) {
-        self.estimate.earlier = Some(produce_bytes_per_second_max as f64);
+        self.estimate.observed = Some(produce_bytes_per_second_max as f64);
     }
 
     /// `fastest_commit_ns` is of the [small](SMALL_COMMIT_BYTES) commits since the last call, if there were any.
@@ -260,7 +259,9 @@ impl Governor {
         let least_bytes = bytes.min(TURN_RUNS_MAX * operation_bytes.max(DIRECT_RUN_BYTES / 2));
         let window =
             (TURNS_MIN * (wanted_bytes / least_bytes).max(1) as usize).max(self.crowded.unwrap_or(0));
-        let is_for_readers = self.previous.awaited_bytes > 0.0 && 2.0 * self.average.appended < bytes_per_s;
+        let fits_twice =
+            2.0 * self.average.appended < self.limits.written_bytes.limit().unwrap_or(bytes_per_s);
+        let is_for_readers = self.previous.awaited_bytes > 0.0 && fits_twice;
         let size = TurnSize { bytes, operation_bytes, is_for_readers };
         Policy { pace: Pace { gathering: Some(size), commits_take_turns }, window }
     }

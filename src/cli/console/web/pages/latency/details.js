@@ -164,7 +164,7 @@ export function details(report, clear) {
       h('div', { class: 'stack' },
         card({ title: 'Background work', subtitle: 'During the same seconds' },
           events.length > 0 && h('div', { class: 'row' }, events.map((label) => badge(label, 'warn'))),
-          area.background.some(isBacklog) && note('Producers are paying for a backlog: a consumer would not catch up without more of the drive.'),
+          area.background.some(isBacklog) && note('Producers are paying for a backlog: a consumer that is behind gets more of the drive.'),
           table({ label: 'Background I/O', columns: BACKGROUND, empty: note('No background I/O was recorded.') }, area.background)),
         area.count > 0 && brokers.length > 1 && card({ title: 'By broker' }, table({ label: 'Brokers', columns: BROKERS }, area.brokers)))),
     area.count > 0 && card({ title: 'Slowest requests' }, table({ label: 'Slowest requests', columns: REQUESTS, empty: unlisted }, area.slowest)),
