@@ -45,6 +45,8 @@ fn a_computation_is_own_code() {
 
 #[test]
 fn new_memory_is_page_faults() {
+    // A broker's allocator lets a shard fault only small pages. The tests' allocator follows the host's setting.
+    rustix::thread::disable_transparent_huge_pages(true).unwrap();
     assert_named(StallCause::PageFaults, BUSY_MACHINE, || {
         repeat(|| {
             // The system's allocator maps a block of this size again each time.
