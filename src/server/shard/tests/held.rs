@@ -152,7 +152,9 @@ fn readers_of_a_segment_share_one_scheduled_read_and_map_nothing() {
         wait("the copy is sent", || lab.on(0, |shard| shard.counters().replicated_bytes.get()) > 700_000);
         let scheduled =
             scheduled_bytes(&lab, background::Class::Read) + scheduled_bytes(&lab, background::Class::Copy);
-        assert!((700_000..1_500_000).contains(&scheduled), "{scheduled} bytes were read");
+        // The read of the header brings the batch's first page into the cache. A page has at most 64 KiB.
+        let least = 700_000 - (64 << 10);
+        assert!((least..1_500_000).contains(&scheduled), "{scheduled} bytes were read");
         let topics = data.path().join("topics");
         // A query of the page cache maps the file for a moment.
         wait("nothing is mapped", || {
