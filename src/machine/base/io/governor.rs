@@ -204,7 +204,8 @@ impl Governor {
         let is_limiting = self.gathering.needed_ns == Some(now_ns)
             && self.gathering.saturated_periods == LASTING_PERIODS
             && self.average.indebted_bytes < self.average.appended / 10.0;
-        self.estimate.observe(&self.average, is_limiting);
+        let is_gathering = self.gathering.needed_ns.is_some();
+        self.estimate.observe(&self.average, is_limiting.then_some(sustained.appended), is_gathering);
         self.crowded = match self.crowded {
             Some(window) => self.resized(window, &rates),
             None => self.first_window(limit, &sustained),
