@@ -13,7 +13,6 @@ mod reuse;
 mod wal_file;
 
 use crate::background::Class;
-use crate::batch::{HEADER_BYTES, peek};
 use crate::checkpoint::Checkpoint;
 use crate::chunk::{AlignedBuffer, ChunkSlice};
 pub use crate::cut::CutPoint;
@@ -23,7 +22,7 @@ use crate::disk::{
     BLOCK, Disk, File, Open, cut_to_blocks, is_damage, is_full, parent, remove_tree, replace_file,
     sync_failed,
 };
-use crate::index::{SCAN_INTERVAL_BYTES, SegmentIndex};
+use crate::index::SegmentIndex;
 use crate::mutant::{self, Mutant};
 pub(crate) use crate::partition::Piece;
 use crate::wal::files::FileRequest;
@@ -494,32 +493,6 @@ fn seal(disk: &dyn Disk, files: &Files, path: &str, bytes: u64) -> io::Result<Op
     files.forget(path);
     Ok((size < bytes)
         .then(|| format!("{path} at byte {size}: unexpected end of file, expected {bytes} bytes")))
-}
-
-/// Goes on with a segment's index by reading the headers of its batches, up to `bytes`.
-///
-/// # Errors
-/// What the disk says; `InvalidData` where something is no batch.
-fn scan_segment(
-    disk: &dyn Disk,
-    path: &str,
-    mut index: SegmentIndex,
-    bytes: u64,
-) -> io::Result<SegmentIndex> {
-    let file = disk.open(path, Open::Read)?;
-    let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
-    while index.log_bytes() < bytes {
-        let at = index.log_bytes();
-        let mut header = [0; HEADER_BYTES];
-        let read = file.read_at(at, &mut header)?;
-        let info = peek(&header[..read])
-            .map_err(|e| invalid(format!("{path}: no record batch at byte {at}: {e}")))?;
-        if !index.try_append(&info, SCAN_INTERVAL_BYTES) {
-            let (first, last) = (info.base_offset, info.last_offset());
-            return Err(invalid(format!("{path}: unexpected offsets {first} to {last} at byte {at}")));
-        }
-    }
-    Ok(index)
 }
 
 #[cfg(test)]
