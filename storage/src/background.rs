@@ -15,7 +15,7 @@ pub enum Class {
     /// New WAL files, and blocks for direct writes.
     Preallocation,
     Deletion,
-    /// Searches, and their key index.
+    /// Searches, and scans that build an index.
     Search,
     /// Reads for tiered storage.
     Upload,

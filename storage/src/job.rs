@@ -63,9 +63,11 @@ pub(crate) enum Work {
     /// Rename a spare file of `bytes` to a new segment, durably.
     Reuse { spare: String, bytes: u64, path: String, first: Option<First> },
     /// Cut a segment behind its last block, sync it, write its index.
-    Seal { log: String, idx: String, base: i64, bytes: u64, index: SegmentIndex, indexed_from: u64 },
-    /// Write the index of an open segment's beginning.
-    KeepIndex { log: String, idx: String, base: i64, index: SegmentIndex, indexed_from: u64 },
+    Seal { log: String, idx: String, bytes: u64, index: Option<SegmentIndex> },
+    /// Write the index of a sealed segment, or the prefix index of an open one.
+    WriteIndex { idx: String, index: SegmentIndex, is_sealed: bool },
+    /// Build the index of a segment's first `bytes` bytes.
+    ScanIndex { log: String, idx: String, base: i64, bytes: u64 },
     /// Write a file of aborted ranges, durably.
     WriteAborted { path: String, bytes: Vec<u8> },
     /// Rename a patched segment over the damaged one, durably.
@@ -198,6 +200,7 @@ impl Job {
             | Work::KeepSpare { .. }
             | Work::DropCache { .. }
             | Work::SyncGone { .. } => Some(Class::Deletion),
+            Work::ScanIndex { .. } => Some(Class::Search),
             _ => Some(Class::Flush),
         }
     }
@@ -216,7 +219,8 @@ impl Job {
             Work::DropCache { .. } => "drop page cache",
             Work::Reuse { .. } => "reuse segment",
             Work::Seal { .. } => "seal segment",
-            Work::KeepIndex { .. } => "write index",
+            Work::WriteIndex { .. } => "write index",
+            Work::ScanIndex { .. } => "scan index",
             Work::WriteAborted { .. } => "write aborted ranges",
             Work::SwapPatch { .. } => "swap patched segment",
             Work::Sync { .. } => "sync segments",
@@ -247,6 +251,8 @@ pub enum Output {
     Bytes(Vec<u8>),
     /// The paths that were to be listed, or the spare file that cannot be reused.
     Names(Vec<String>),
+    /// The index that a scan has built.
+    Index(SegmentIndex),
     /// Where to cut.
     Cut(CutPoint),
     /// Something could not be read, in these words: which file, where, and why. What needs no reading is done.
@@ -298,22 +304,21 @@ fn run_work(disk: &dyn Disk, files: &Files, work: Work) -> io::Result<Output> {
         Work::KeepSpare { log, spare, remove } => reuse::keep(disk, &log, &spare, &remove)?,
         Work::DropCache { path } => reuse::drop_cache(disk, &path),
         Work::Reuse { spare, bytes, path, first } => return reuse::take(disk, spare, bytes, &path, first),
-        Work::Seal { log, idx, base, bytes, index, indexed_from } => {
+        Work::Seal { log, idx, bytes, index } => {
             if let Some(damage) = seal(disk, files, &log, bytes)? {
                 return Ok(Output::Damaged(damage));
             }
-            let index = match indexes::whole(disk, (&log, &idx), base, index, indexed_from) {
-                // Without an index: fetches look for theirs batch by batch, as far as the damage.
-                Err(e) if is_damage(&e) => {
-                    return Ok(Output::Damaged(format!("{log} was sealed without an index: {e}")));
-                }
-                index => index?,
-            };
-            // Derived data: checked by its checksum, built again where it is missing; so it is not synced.
-            disk.open(&idx, Open::Replace)?.write_at(0, &encoded(&index))?;
+            index.map_or(Ok(()), |index| indexes::write(disk, &idx, &index, true))?;
         }
-        Work::KeepIndex { log, idx, base, index, indexed_from } => {
-            indexes::keep(disk, (&log, &idx), base, index, indexed_from)?;
+        Work::WriteIndex { idx, index, is_sealed } => match indexes::write(disk, &idx, &index, is_sealed) {
+            // Nothing depends on it.
+            Err(e) if is_full(&e) => remove_if_there(disk, &idx)?,
+            written => written?,
+        },
+        Work::ScanIndex { log, idx, base, bytes } => {
+            // An error need not be damage: the file may have been removed or truncated meanwhile.
+            let index = indexes::scan_segment(disk, &log, indexes::known(disk, &idx, base, bytes), bytes);
+            return Ok(index.map_or(Output::Done, Output::Index));
         }
         Work::WriteAborted { path, bytes } => replace_file(disk, &path, &bytes)?,
         Work::SwapPatch { patched, path } => {
@@ -435,12 +440,6 @@ fn open_in_folder(
         io::ErrorKind::NotFound,
         format!("{path}: its directory was deleted each time it was created"),
     ))
-}
-
-fn encoded(index: &SegmentIndex) -> Vec<u8> {
-    let mut out = Vec::new();
-    index.encode(&mut out);
-    out
 }
 
 pub(crate) fn unless_gone(result: io::Result<()>) -> io::Result<()> {

@@ -47,6 +47,7 @@ pub const STORAGE: &[&str] = &[
     "WAL files beyond the limit",
     "WAL files given back",
     "blocks read back",
+    "indexes scanned",
     "full disk",
     "lives",
     "clean restarts",

@@ -361,6 +361,7 @@ impl Shard {
         match (&output, name) {
             (Output::Full | Output::FullFor(_), _) => counts.note("full disk"),
             (Output::Bytes(_), _) => counts.note("blocks read back"),
+            (Output::Index(_), _) => counts.note("indexes scanned"),
             (_, "sync file system") => counts.note("bulk syncs"),
             (Output::Done, "reuse segment") => counts.note("segments reused"),
             (_, "reuse segment") => counts.note("spare files in use"),

@@ -132,10 +132,8 @@ fn no_room_is_full_at_a_write_and_fatal_at_a_sync() {
     let seal = || Work::Seal {
         log: "wal/1/0/sealed".to_owned(),
         idx: "wal/1/0/sealed.idx".to_owned(),
-        base: 0,
         bytes: 0,
-        index: SegmentIndex::new(0),
-        indexed_from: 0,
+        index: Some(SegmentIndex::new(0)),
     };
     let jobs: [&dyn Fn() -> Work; 5] = [&|| prepare(true), &|| prepare(false), &checkpoint, &first, &seal];
     for job in jobs {
@@ -214,14 +212,7 @@ fn sealing_does_not_touch_the_block_where_a_segment_ends() {
         let path = folder.path().join("0.log");
         std::fs::write(&path, vec![7; file_bytes]).unwrap();
         disk.broken(&[Broken::sector("0.log", 4096..8192)]);
-        let seal = Work::Seal {
-            log: "0.log".to_owned(),
-            idx: "0.idx".to_owned(),
-            base: 0,
-            bytes: 5000,
-            index: SegmentIndex::new(0),
-            indexed_from: 0,
-        };
+        let seal = Work::Seal { log: "0.log".to_owned(), idx: "0.idx".to_owned(), bytes: 5000, index: None };
         let output = run(&disk, &Files::new(4), Job(seal)).unwrap();
         assert_eq!(matches!(output, Output::Damaged(_)), file_bytes < 5000, "{output:?}");
         assert_eq!(std::fs::metadata(&path).unwrap().len(), left as u64);
@@ -229,7 +220,7 @@ fn sealing_does_not_touch_the_block_where_a_segment_ends() {
 }
 
 #[test]
-fn offsets_that_cannot_be_right_are_damage_of_a_segment_that_is_sealed() {
+fn a_scan_gives_no_index_of_batches_with_wrong_offsets() {
     use crate::batch::BatchBuilder;
     use crate::compression::Codec;
     let batch = |base_offset: i64| {
@@ -237,23 +228,16 @@ fn offsets_that_cannot_be_right_are_damage_of_a_segment_that_is_sealed() {
         builder.push(1, None, Some(b"value"), &[]);
         builder.build(base_offset, 0)
     };
-    // Bytes of the second batch's base offset, of which no checksum knows: too high, too low.
-    for (at, to) in [(3, 1), (7, 2)] {
+    // Bytes of the second batch's base offset, of which no checksum knows: too high, too low, right.
+    for (at, to) in [(3, 1), (7, 2), (7, 4)] {
         let mut bytes = [batch(3), batch(4)].concat();
         let (whole, second) = (bytes.len() as u64, bytes.len() / 2);
         bytes[second + at] = to;
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("3.log"), &bytes).unwrap();
-        let seal = Work::Seal {
-            log: "3.log".to_owned(),
-            idx: "3.idx".to_owned(),
-            base: 3,
-            bytes: whole,
-            index: SegmentIndex::new(3),
-            indexed_from: whole,
-        };
-        let output = run(&RealDisk::new(folder.path()), &Files::new(4), Job(seal)).unwrap();
-        let Output::Damaged(what) = output else { panic!("{at}: {output:?}") };
-        assert!(what.contains("3.log: unexpected offsets "), "{what}");
+        let scan =
+            Work::ScanIndex { log: "3.log".to_owned(), idx: "3.idx".to_owned(), base: 3, bytes: whole };
+        let output = run(&RealDisk::new(folder.path()), &Files::new(4), Job(scan)).unwrap();
+        assert_eq!(matches!(output, Output::Index(_)), to == 4, "{at}: {output:?}");
     }
 }

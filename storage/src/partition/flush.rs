@@ -21,13 +21,16 @@ pub(crate) enum FlushStep {
     /// Write a segment's bytes up to `to`; reserve blocks up to `allocate` first.
     Write { base: i64, to: u64, snapshot: Vec<u8>, pieces: Vec<Piece>, reserved: u64, allocate: u64 },
     /// Everything of a rolled segment is written: cut it behind its last block, sync it, write its index.
-    Seal { base: i64, bytes: u64, index: SegmentIndex, indexed_from: u64 },
+    /// It has no index yet if an earlier process began it.
+    Seal { base: i64, bytes: u64, index: Option<SegmentIndex> },
     /// The same of one that lies wholly below the log start: sync it, and it may go.
     Sync { base: i64 },
     /// Allocate `from..to` of the active segment for direct writes, and sync its directories if `links`.
     Allocate { base: i64, from: u64, to: u64, links: bool },
     /// Write the index of the active segment's beginning.
-    KeepIndex { base: i64, index: SegmentIndex, indexed_from: u64 },
+    KeepIndex { base: i64, index: SegmentIndex },
+    /// The same is due, but what an earlier process wrote has to be scanned first. No flush begins.
+    ScanIndex,
 }
 
 impl PartitionLog {
@@ -134,12 +137,8 @@ impl PartitionLog {
             if front.end <= self.state.start {
                 return Some(FlushStep::Sync { base: front.base });
             }
-            return Some(FlushStep::Seal {
-                base: front.base,
-                bytes: front.bytes,
-                index: front.index.clone(),
-                indexed_from: front.indexed_from,
-            });
+            let index = (front.indexed_from == 0).then(|| front.index.clone());
+            return Some(FlushStep::Seal { base: front.base, bytes: front.bytes, index });
         }
         if let Some(to) = self.wanted_allocation() {
             let OpenSegment { base, allocated, ref direct, .. } = self.active;
@@ -148,8 +147,14 @@ impl PartitionLog {
         let is_open = self.rolled.is_empty();
         let target = if is_open { self.active_target() } else { u64::MAX };
         if target <= self.active.written && is_open {
-            let (base, indexed_from) = (self.active.base, self.active.indexed_from);
-            return Some(FlushStep::KeepIndex { base, index: self.active.keep_index(), indexed_from });
+            let index = self.active.keep_index();
+            self.flushing = self.active.indexed_from == 0;
+            let base = self.active.base;
+            return Some(if self.flushing {
+                FlushStep::KeepIndex { base, index }
+            } else {
+                FlushStep::ScanIndex
+            });
         }
         let segment_bytes = self.settings.segment_bytes;
         let segment = self.rolled.front_mut().unwrap_or(&mut self.active);
@@ -187,12 +192,22 @@ impl PartitionLog {
     }
 
     /// A seal is done: the segment may be mapped from now on.
-    pub fn seal_done(&mut self, base: i64) {
+    pub fn seal_done(&mut self, base: i64) -> OpenSegment {
         assert!(self.flushing, "a seal was out");
         self.flushing = false;
         let segment = self.rolled.pop_front().expect("it waited for its seal");
         assert_eq!(segment.base, base, "segments are sealed in order");
         self.sealed.push_back(segment.state());
+        segment
+    }
+
+    /// Adds the index of what an earlier process wrote to the open segment `base`.
+    pub fn complete_index(&mut self, base: i64, prefix: SegmentIndex) {
+        let mut open = self.rolled.iter_mut().chain([&mut self.active]);
+        let segment = open.find(|s| s.base == base).expect("the segment is not sealed");
+        if let Some(index) = prefix.continued(&segment.index) {
+            (segment.index, segment.indexed_from, segment.wants_index) = (index, 0, true);
+        }
     }
 
     /// Whether everything that the capture names is in the files.

@@ -87,12 +87,10 @@ fn an_offline_partition_is_rolled_cut_and_deleted_as_ever() {
     life.store.delete(deleted);
     assert_eq!(life.store.offline(), 1);
     // It goes on in a new segment. The old one is sealed without an index.
-    life.damage.clear();
     life.store.roll(rolled);
     assert!(!life.store.is_offline(rolled) && life.append(rolled, 10));
     life.settle();
-    assert_eq!((life.store.offline(), life.damage.len()), (0, 1), "{:?}", life.damage);
-    assert!(life.damage[0].contains("sealed without an index"), "{:?}", life.damage);
+    assert_eq!(life.store.offline(), 0);
     assert!(!folder.path().join(index_file(&key(0), 0)).exists());
     assert_eq!(life.read(rolled, 0, 1 << 20).unwrap(), 1);
     assert!(life.read(rolled, 1, 1 << 20).is_err());

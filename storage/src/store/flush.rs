@@ -1,5 +1,6 @@
 //! Background writes of segments: which log is next, and how many jobs run at once. The I/O scheduler paces them.
 
+use super::index_scans::IndexScans;
 use super::jobs::{Jobs, Out};
 use super::logs::Logs;
 use super::{FLUSHES_MAX, PartitionIx};
@@ -85,7 +86,7 @@ impl Flushes {
     }
 
     /// Starts jobs, for full chunks first. They run one at a time for as long as that keeps up.
-    pub fn plan(&mut self, logs: &mut Logs, jobs: &mut Jobs, pressure: &Pressure) {
+    pub fn plan(&mut self, logs: &mut Logs, jobs: &mut Jobs, scans: &mut IndexScans, pressure: &Pressure) {
         assert!(!jobs.is_disk_full(), "writes pause while the disk is full");
         let slots = if pressure.is_gathering { pressure.debt.ratio() * FLUSHES_MAX as f64 } else { f64::MAX };
         let lags = |jobs: &Jobs| {
@@ -97,11 +98,11 @@ impl Flushes {
             let Some(most) = self.allowance(jobs, pressure, lags(jobs) || are_many || is_awaited) else {
                 break;
             };
-            start_next(&mut self.due, logs, jobs, most, pressure);
+            start_next(&mut self.due, logs, jobs, scans, most, pressure);
         }
         while !self.captured.is_empty() {
             let Some(most) = self.allowance(jobs, pressure, lags(jobs)) else { break };
-            start_next(&mut self.captured, logs, jobs, most, pressure);
+            start_next(&mut self.captured, logs, jobs, scans, most, pressure);
         }
     }
 
@@ -129,6 +130,7 @@ fn start_next(
     queue: &mut VecDeque<PartitionIx>,
     logs: &mut Logs,
     jobs: &mut Jobs,
+    scans: &mut IndexScans,
     most: u64,
     pressure: &Pressure,
 ) {
@@ -145,12 +147,13 @@ fn start_next(
         log.queues.flush = false;
         let Some(step) = log.next_flush(most, pressure.preallocation_max) else { continue };
         match flush_work(ix, log, step) {
-            (Work::Writes(write), Out::Writes(what)) => {
+            None => scans.request(ix, log),
+            Some((Work::Writes(write), Out::Writes(what))) => {
                 writes.extend(write);
                 out.extend(what);
                 bytes += more.min(most);
             }
-            (work, what) => {
+            Some((work, what)) => {
                 jobs.start(work, what);
                 return;
             }
@@ -183,8 +186,10 @@ fn snapshot_write(log: &PartitionLog, base: i64, producers: &[u8]) -> Option<Fir
     })
 }
 
-fn flush_work(ix: PartitionIx, log: &PartitionLog, step: FlushStep) -> (Work, Out) {
-    match step {
+/// The job for a step. A scan has a queue of its own.
+fn flush_work(ix: PartitionIx, log: &PartitionLog, step: FlushStep) -> Option<(Work, Out)> {
+    Some(match step {
+        FlushStep::ScanIndex => return None,
         FlushStep::Reuse { base, spare, snapshot } => (
             Work::Reuse {
                 spare: layout::spare_file(&log.key, spare.base),
@@ -206,14 +211,12 @@ fn flush_work(ix: PartitionIx, log: &PartitionLog, step: FlushStep) -> (Work, Ou
             let out = Write { partition: ix, base, to, allocate };
             (Work::Writes(vec![write]), Out::Writes(vec![out]))
         }
-        FlushStep::Seal { base, bytes, index, indexed_from } => (
+        FlushStep::Seal { base, bytes, index } => (
             Work::Seal {
                 log: layout::segment_file(&log.key, base),
                 idx: layout::index_file(&log.key, base),
-                base,
                 bytes,
                 index,
-                indexed_from,
             },
             Out::Seal { partition: ix, base },
         ),
@@ -233,11 +236,11 @@ fn flush_work(ix: PartitionIx, log: &PartitionLog, step: FlushStep) -> (Work, Ou
             let files = vec![layout::segment_file(&log.key, base)];
             (Work::Sync { files, dirs: Vec::new() }, Out::Seal { partition: ix, base })
         }
-        FlushStep::KeepIndex { base, index, indexed_from } => {
-            let (log, idx) = (layout::segment_file(&log.key, base), layout::index_file(&log.key, base));
-            (Work::KeepIndex { log, idx, base, index, indexed_from }, Out::KeepIndex(ix))
+        FlushStep::KeepIndex { base, index } => {
+            let idx = layout::index_file(&log.key, base);
+            (Work::WriteIndex { idx, index, is_sealed: false }, Out::KeepIndex(ix))
         }
-    }
+    })
 }
 
 #[cfg(test)]

@@ -34,6 +34,7 @@ pub(super) enum Out {
         base: i64,
     },
     KeepIndex(PartitionIx),
+    IndexScan,
     WriteAborted(PartitionIx, AbortedFile),
     SwapPatch(PartitionIx),
     Cycle,

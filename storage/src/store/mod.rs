@@ -42,6 +42,7 @@ mod direct;
 pub(crate) mod fixture;
 mod flush;
 mod gather;
+mod index_scans;
 mod jobs;
 mod last_block;
 #[cfg(test)]

@@ -69,6 +69,8 @@ pub(super) struct Conditions<'a> {
     /// The WAL is stalled, or large enough for a checkpoint.
     pub wal_wants_room: bool,
     pub last_blocks: &'a LastBlocks,
+    /// The log for whose sealed segment an index file is being written.
+    pub index_write: Option<PartitionIx>,
 }
 
 impl Conditions<'_> {
@@ -246,6 +248,7 @@ impl Removals {
                 Some(log)
                     if log.truncation.is_some()
                         || log.damage.is_swapping
+                        || conditions.index_write == Some(dropped.partition)
                         || conditions.last_blocks.is_loading(dropped.partition) =>
                 {
                     at += 1

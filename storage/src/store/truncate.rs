@@ -140,8 +140,7 @@ pub(super) fn on_files_done<B: CommitBuffer>(
     if has_rolled {
         let (base, index) = log.roll_uncut(&mut volume.sink(ix));
         // All else of a seal is done: its file may be mapped, and is not touched again.
-        let (log, idx) = (layout::segment_file(&log.key, base), layout::index_file(&log.key, base));
-        let work = Work::KeepIndex { log, idx, base, index, indexed_from: 0 };
+        let work = Work::WriteIndex { idx: layout::index_file(&log.key, base), index, is_sealed: false };
         volume.jobs.start(work, Out::Seal { partition: ix, base });
     }
     Some(Progress::Done { has_rolled })

@@ -13,6 +13,7 @@ use super::cycle::Cycle;
 use super::direct::DirectWrites;
 use super::flush::{Flushes, Pressure};
 use super::gather::Gather;
+use super::index_scans::IndexScans;
 use super::jobs::{Jobs, Out};
 use super::last_block::LastBlocks;
 use super::logs::Logs;
@@ -69,6 +70,7 @@ pub(super) struct Volume<B> {
     pub space: Space,
     pub jobs: Jobs,
     pub flushes: Flushes,
+    index_scans: IndexScans,
     pub direct: DirectWrites,
     pub gather: Gather,
     pub truncations: Truncations,
@@ -93,6 +95,7 @@ impl<B: CommitBuffer> Volume<B> {
             space: Space::new(settings),
             jobs: Jobs::new(ix),
             flushes: Flushes::new(settings.write_bytes),
+            index_scans: IndexScans::default(),
             direct: DirectWrites::new(),
             gather: Gather::default(),
             truncations: Truncations::default(),
@@ -307,7 +310,10 @@ impl<B: CommitBuffer> Volume<B> {
         if !self.shard_moves.is_idle() {
             self.plan_shard_moves(shard);
         }
+        self.plan_index_scans(&mut shard.logs);
         self.plan_flushes(shard);
+        // The flushes may have requested the first scan.
+        self.plan_index_scans(&mut shard.logs);
         self.cycle.plan(&mut shard.logs, &mut self.wal, &mut self.jobs, self.truncations.partitions());
         // There is one at a time.
         if let Some(file) = self.wal.surplus_file() {
@@ -316,6 +322,12 @@ impl<B: CommitBuffer> Volume<B> {
         self.plan_removals(&mut shard.logs);
         if !self.truncations.partitions().is_empty() {
             self.plan_truncations(shard);
+        }
+    }
+
+    fn plan_index_scans(&mut self, logs: &mut Logs) {
+        if let Some(ix) = self.index_scans.plan(logs, &mut self.jobs) {
+            self.flushes.resume(ix, &mut logs[ix]);
         }
     }
 
@@ -388,7 +400,7 @@ impl<B: CommitBuffer> Volume<B> {
                 has_truncations: !self.truncations.partitions().is_empty(),
                 preallocation_max: self.space.preallocation_max(self.log_count),
             };
-            self.flushes.plan(&mut shard.logs, &mut self.jobs, &pressure);
+            self.flushes.plan(&mut shard.logs, &mut self.jobs, &mut self.index_scans, &pressure);
         }
     }
 
@@ -416,6 +428,7 @@ impl<B: CommitBuffer> Volume<B> {
             wal_wants_room: self.wal.is_out_of_room()
                 || self.wal.used_bytes() >= self.space.checkpoint_bytes(),
             last_blocks: &self.last_blocks,
+            index_write: self.index_scans.writing(),
         };
         self.removals.plan(logs, &mut self.jobs, &conditions);
     }

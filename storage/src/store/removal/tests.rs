@@ -19,7 +19,7 @@ fn steps(out: &[(JobId, &str)]) -> Vec<usize> {
 fn next_dropped(store: &mut Store<Vec<u8>>) -> Option<Current> {
     let volume = &mut store.volumes[0];
     let (durable, last_blocks) = (volume.wal.durable(), &volume.last_blocks);
-    let conditions = Conditions { durable, wal_wants_room: false, last_blocks };
+    let conditions = Conditions { durable, wal_wants_room: false, last_blocks, index_write: None };
     volume.removals.next_dropped(&mut store.shard.logs, &conditions)
 }
 

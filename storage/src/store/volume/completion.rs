@@ -70,6 +70,11 @@ impl<B: CommitBuffer> Volume<B> {
                 logs[ix].flushing = false;
                 self.flushes.resume(ix, &mut logs[ix]);
             }
+            Out::IndexScan => {
+                if let Some(ix) = self.index_scans.on_job_done(logs, output) {
+                    self.flushes.resume(ix, &mut logs[ix]);
+                }
+            }
             Out::WriteAborted(ix, file) => {
                 logs[ix].flushing = false;
                 if done {
@@ -163,7 +168,10 @@ impl<B: CommitBuffer> Volume<B> {
     fn on_seal_done(&mut self, shard: &mut ShardState, ix: PartitionIx, base: i64, done: bool) {
         let log = &mut shard.logs[ix];
         if done {
-            log.seal_done(base);
+            let segment = log.seal_done(base);
+            if segment.indexed_from > 0 {
+                self.index_scans.on_sealed(ix, log.cuts, segment);
+            }
             // The log start may have passed it while it was being sealed.
             let gone = log.drop_below_start();
             self.removals.remove_later(log.coverage.last_lsn, ix, gone);
