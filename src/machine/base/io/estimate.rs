@@ -3,7 +3,7 @@
 //! | Rate | Because |
 //! |---|---|
 //! | the limit on writes, less the cost of gathered batches | runs grow with the load |
-//! | that of the last saturation by producers, if they had full windows | their runs cannot grow, so many bytes stay logged |
+//! | that of the last heavy load with full windows, over the share of the drive that it used | their runs cannot grow, so many bytes stay logged |
 //!
 //! A limit shows only when it is reached, so the estimate of an earlier process starts out as the second. That one is
 //! forgotten once the load is well above it, or reaches it without gathering.
@@ -14,6 +14,8 @@ use super::limits::{REFUTING_FACTOR, Rates};
 const GATHERED_COST: f64 = 1.1;
 /// A load has reached a rate at this share of it.
 const REACHED_SHARE: f64 = 0.95;
+/// A load shows its own cost from this share of the limit on writes.
+const HEAVY_SHARE: f64 = 0.7;
 
 #[derive(Debug, Default)]
 pub(super) struct Estimate {
@@ -22,15 +24,27 @@ pub(super) struct Estimate {
 
 impl Estimate {
     /// `average` is that of the last seconds. `limited` is the present rate of appends, if gathered batches saturate the drive.
-    pub fn observe(&mut self, average: &Rates, limited: Option<f64>, is_gathering: bool) {
+    pub fn observe(
+        &mut self,
+        average: &Rates,
+        limited: Option<f64>,
+        write_limit: Option<f64>,
+        is_gathering: bool,
+    ) {
         // A follower that catches up shows nothing about the producers' windows.
         if average.received <= average.appended / 10.0 {
             return;
         }
+        let are_full = average.received_with_full_window > average.received / 2.0;
+        // With replicas, the slowest drive of the cluster holds the producers back, and this one need never saturate.
+        let used = write_limit.map(|limit| average.written_bytes / limit).filter(|used| *used >= HEAVY_SHARE);
         // At the start of a saturation, the average is too low.
         if limited.is_some_and(|rate| average.appended >= REACHED_SHARE * rate) {
-            let are_full = average.received_with_full_window > average.received / 2.0;
             self.observed = are_full.then_some(average.appended);
+        } else if let Some(used) =
+            used.filter(|_| are_full && average.indebted_bytes < average.appended / 10.0)
+        {
+            self.observed = Some(average.appended / used.min(1.0));
         }
         let refuting_share = if is_gathering { REFUTING_FACTOR } else { REACHED_SHARE };
         self.observed.take_if(|rate| average.appended > refuting_share * *rate);
@@ -63,8 +77,25 @@ mod tests {
             ("the drive has recovered", [21.0, 7.0, 0.0], None, false, None, 0.0),
         ] {
             let rates = Rates { appended, received, received_with_full_window: full, ..Rates::default() };
-            estimate.observe(&rates, limited, is_gathering);
+            estimate.observe(&rates, limited, write_limit, is_gathering);
             assert_eq!(estimate.bytes_per_s(write_limit, 0.0).unwrap_or(0.0).round(), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn full_windows_show_the_rate_of_a_drive_that_waits_for_a_slower_one() {
+        for (written_bytes, full, expected) in [(36.0, 6.0, 20.0), (36.0, 0.0, 36.0), (20.0, 6.0, 36.0)] {
+            let (appended, received) = (written_bytes / 2.0, 6.0);
+            let rates = Rates {
+                appended,
+                written_bytes,
+                received,
+                received_with_full_window: full,
+                ..Rates::default()
+            };
+            let mut estimate = Estimate::default();
+            estimate.observe(&rates, None, Some(40.0), true);
+            assert_eq!(estimate.bytes_per_s(Some(40.0), 0.0).map(f64::round), Some(expected));
         }
     }
 }

@@ -205,7 +205,8 @@ impl Governor {
             && self.gathering.saturated_periods == LASTING_PERIODS
             && self.average.indebted_bytes < self.average.appended / 10.0;
         let is_gathering = self.gathering.needed_ns.is_some();
-        self.estimate.observe(&self.average, is_limiting.then_some(sustained.appended), is_gathering);
+        let limited = is_limiting.then_some(sustained.appended);
+        self.estimate.observe(&self.average, limited, self.limits.written_bytes.limit(), is_gathering);
         self.crowded = match self.crowded {
             Some(window) => self.resized(window, &rates),
             None => self.first_window(limit, &sustained),
