@@ -1,7 +1,8 @@
 //! Reading segments' files, on helper threads: records by offset, offsets by timestamp.
 //!
-//! Records are copied into pooled buffers and verified there, so a shard never touches a page of a file. They pass through
-//! the page cache, where readers share them, unless the plan is [`ColdRead::direct`].
+//! Records are copied into pooled buffers and verified there, or held in [pipes](PipedRecords) and verified in a mapping. So
+//! a shard never touches a page of a file. They pass through the page cache, where readers share them, unless the plan is
+//! [`ColdRead::direct`].
 //!
 //! Segments are written with direct I/O, and the kernel then drops the pages that it has cached. Nothing here relies on that:
 //! a cached read that meets an invalid batch is repeated on the drive, and only that result counts.
@@ -9,6 +10,7 @@
 mod ahead;
 mod cache;
 pub(crate) mod length;
+mod pipes;
 mod reading;
 mod search;
 mod segment;
@@ -22,6 +24,8 @@ use crate::read_plan::ColdRead;
 pub use ahead::ReadAhead;
 use cache::Cache;
 use hashbrown::HashMap;
+use pipes::Pipes;
+pub use pipes::{PipeLimits, PipedRecords};
 pub use reading::Reading;
 pub use search::Searcher;
 use segment::Segment;
@@ -83,6 +87,33 @@ impl ColdRecords {
     }
 }
 
+/// The batches that a [`Reading`] returns.
+pub enum FileRecords {
+    Copied(ColdRecords),
+    /// Only if the read is [piped](Reading::piped).
+    Piped(Box<PipedRecords>),
+}
+
+impl FileRecords {
+    /// Their size.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        match self {
+            FileRecords::Copied(records) => records.len(),
+            FileRecords::Piped(records) => records.bytes(),
+        }
+    }
+
+    /// The result of a read that is not piped.
+    #[must_use]
+    pub fn into_copied(self) -> ColdRecords {
+        match self {
+            FileRecords::Copied(records) => records,
+            FileRecords::Piped(_) => unreachable!("the read is not piped"),
+        }
+    }
+}
+
 /// A record found by its timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Found {
@@ -106,11 +137,17 @@ pub struct ReadLimits {
     pub index_bytes: usize,
     /// Unused buffers.
     pub buffer_bytes: usize,
+    pub pipes: PipeLimits,
 }
 
 impl Default for ReadLimits {
     fn default() -> ReadLimits {
-        ReadLimits { files: usize::MAX, index_bytes: usize::MAX, buffer_bytes: POOL_BYTES }
+        ReadLimits {
+            files: usize::MAX,
+            index_bytes: usize::MAX,
+            buffer_bytes: POOL_BYTES,
+            pipes: PipeLimits::default(),
+        }
     }
 }
 
@@ -122,6 +159,7 @@ impl ReadLimits {
             files: (self.files / parts).max(1),
             index_bytes: self.index_bytes / parts,
             buffer_bytes: self.buffer_bytes / parts,
+            pipes: PipeLimits { count: self.pipes.count / parts, ..self.pipes },
         }
     }
 }
@@ -133,6 +171,7 @@ pub struct Segments {
     shards: usize,
     /// Each is for one shard, or for a few neighbours. The first also serves the reads without a shard.
     pools: Box<[Buffers]>,
+    pipes: Pipes,
 }
 
 #[derive(Default)]
@@ -172,7 +211,7 @@ impl Segments {
         assert!(limits.files > 0);
         let count = (limits.buffer_bytes / POOL_BYTES).min(shards).max(1);
         let pools = (0..count).map(|_| Buffers::new(limits.buffer_bytes / count)).collect();
-        Segments { open: Mutex::default(), limits, shards, pools }
+        Segments { open: Mutex::default(), limits, shards, pools, pipes: Pipes::new(limits.pipes) }
     }
 
     /// How many segments have been opened.
@@ -279,8 +318,8 @@ impl Segments {
     ) -> io::Result<(ColdRecords, i64)> {
         let mut reading = Reading::planned(read.clone(), offset, limit, max_bytes);
         loop {
-            if let Some(found) = self.read_on(disk, &mut reading, usize::MAX)? {
-                return Ok(found);
+            if let Some((records, end_offset)) = self.read_on(disk, &mut reading, usize::MAX)? {
+                return Ok((records.into_copied(), end_offset));
             }
         }
     }
@@ -295,7 +334,7 @@ impl Segments {
         disk: &dyn Disk,
         reading: &mut Reading,
         piece_bytes: usize,
-    ) -> io::Result<Option<(ColdRecords, i64)>> {
+    ) -> io::Result<Option<(FileRecords, i64)>> {
         let buffers = self.pool(reading.shard);
         let segment = match reading.opened.take() {
             Some(segment) => {
@@ -304,7 +343,7 @@ impl Segments {
             }
             None => self.get_with(disk, reading.segment(), buffers)?,
         };
-        let result = reading.go_on(&segment, buffers, piece_bytes);
+        let result = reading.go_on(&segment, (disk, &self.pipes), buffers, piece_bytes);
         let may_be_stale =
             !reading.segment().direct && !disk_mutant::on(disk_mutant::Mutant::StalePageIsDamage);
         if may_be_stale && result.as_ref().is_err_and(is_damage) {

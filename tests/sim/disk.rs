@@ -11,8 +11,10 @@
 //!
 //! A crash may come at the n-th operation: from there on every operation fails until [`SimDisk::power_on`].
 
+mod pipe;
 mod rot;
 
+pub use pipe::{Folios, Held};
 pub use rot::Rot;
 
 use crate::inode::{Dir, File, Node, PIECE};
@@ -369,6 +371,7 @@ impl SimDisk {
         let node = state.find(path).expect("the file to damage");
         let file = state.file(node);
         file.now[byte as usize] ^= 1 << bit;
+        file.folios = Folios::default();
         file.cache.clear();
         if let Some(durable) = file.durable.get_mut(byte as usize) {
             *durable ^= 1 << bit;
@@ -549,6 +552,10 @@ impl disk::Disk for SimDisk {
         Ok(is_exclusive)
     }
 
+    fn pipe(&self, bytes: usize) -> io::Result<Box<dyn disk::Pipe>> {
+        Ok(Box::new(pipe::SimPipe::new(bytes)))
+    }
+
     fn bulk_sync_files_min(&self) -> Option<usize> {
         self.state().bulk_sync_files_min
     }
@@ -622,9 +629,26 @@ impl disk::File for Handle {
         self.disk.state().file(self.node).cache.clear();
     }
 
+    fn cached_bytes(&self, position: u64, len: u64) -> u64 {
+        self.disk.state().file(self.node).folios.cached_bytes(position as usize, len as usize) as u64
+    }
+
+    fn splice_to(&self, position: u64, len: usize, pipe: &mut dyn disk::Pipe) -> io::Result<usize> {
+        // For the errors of a read.
+        let len = self.read_at(position, &mut vec![0; len])?;
+        let mut state = self.disk.state();
+        let File { now, folios, .. } = state.file(self.node);
+        Ok(folios.splice(now, position as usize..position as usize + len, pipe))
+    }
+
+    fn map(&self, position: u64, len: usize) -> io::Result<Box<dyn AsRef<[u8]>>> {
+        Ok(Box::new(self.disk.state().file(self.node).folios.map(position as usize..position as usize + len)))
+    }
+
     fn write_at(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
         self.check_alignment(position, bytes);
         let mut state = self.disk.state();
+        state.file(self.node).folios.on_write(position as usize, bytes, self.direct);
         let detail = position ^ (bytes.len() as u64) << 32 ^ Trace::of(bytes);
         state.change("write", &self.path, detail)?;
         if self.path.starts_with("topics/") && self.path.ends_with(".log") {

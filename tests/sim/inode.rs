@@ -1,5 +1,6 @@
 //! Files and folders of the simulated disk: what is seen now, what is durable, and what lies between.
 
+use crate::disk::Folios;
 use crate::page_cache::PageCache;
 use crate::rng::Rng;
 use std::collections::BTreeMap;
@@ -56,6 +57,7 @@ pub struct File {
     /// A reader has opened it as a sealed segment, so it must not change any more.
     pub is_read_as_sealed: bool,
     pub cache: PageCache,
+    pub folios: Folios,
     /// Each handle holds a clone.
     pub users: Arc<()>,
     /// Since the last sync, as the three below it.
@@ -90,6 +92,7 @@ impl File {
         self.was_cut |= len < self.now.len();
         set_len(&mut self.now, len);
         self.cache.truncate(len);
+        self.folios.on_truncate(len);
         self.allocated = self.allocated.min((len as u64).next_multiple_of(4096));
         self.note_length();
     }

@@ -8,7 +8,9 @@ use crate::host::syscalls;
 use ringlog_machine::base::io::Operation;
 use ringlog_machine::base::io::trash::LARGE_FILE_BYTES;
 use ringlog_storage::background::Class;
-use ringlog_storage::disk::{Disk, Entry, File, Open, block_ceil, parent, sync_failed};
+use ringlog_storage::disk::{
+    Disk, Entry, File, Open, Pipe, block_ceil, parent, sync_failed, truncation_step,
+};
 use ringlog_storage::layout::TRASH;
 use std::cell::Cell;
 use std::io;
@@ -143,6 +145,10 @@ impl Disk for ScheduledDisk {
         self.inner.is_exclusive(path)
     }
 
+    fn pipe(&self, bytes: usize) -> io::Result<Box<dyn Pipe>> {
+        self.inner.pipe(bytes)
+    }
+
     fn parallelism(&self) -> usize {
         self.inner.parallelism()
     }
@@ -211,7 +217,7 @@ impl File for ScheduledFile {
         }
         while size > len {
             let turn = self.device.turn(class, Operation::Free, size - len);
-            size -= turn.bytes();
+            size = truncation_step(self, size - turn.bytes()).max(len);
             self.inner.set_len(size)?;
             if size > len {
                 // A journaled file system collects discards until its next commit.
@@ -257,6 +263,15 @@ impl File for ScheduledFile {
             }
         }
         Ok(())
+    }
+
+    fn splice_to(&self, position: u64, len: usize, pipe: &mut dyn Pipe) -> io::Result<usize> {
+        self.load(position, len as u64)?;
+        self.reads.run(|| self.inner.splice_to(position, len, pipe))
+    }
+
+    fn map(&self, position: u64, len: usize) -> io::Result<Box<dyn AsRef<[u8]>>> {
+        self.inner.map(position, len)
     }
 }
 

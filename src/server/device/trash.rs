@@ -3,7 +3,7 @@
 //! On a file system that discards freed blocks, unlinking a segment stalls every write for about 35 ms per 100 MB.
 //! [`TrashQueue`] decides the steps.
 //!
-//! With `sendfile` or `MSG_ZEROCOPY`, the sender would have to keep the file open until the kernel is done.
+//! No lease shows the pages that a socket holds: [`truncation_step`] protects those.
 
 use super::Device;
 use crate::clock::monotonic_ms;
@@ -13,7 +13,7 @@ use ringlog_machine::base::io::trash::{
     CHECK_INTERVAL_MS, LARGE_FILE_BYTES, Outcome, Step, Task, TrashQueue, bytes_max, step_bytes_max,
 };
 use ringlog_storage::background::{Class, Debt};
-use ringlog_storage::disk::{Disk, File, Open, block_ceil, is_full, parent, sync_failed};
+use ringlog_storage::disk::{Disk, File, Open, block_ceil, is_full, parent, sync_failed, truncation_step};
 use ringlog_storage::layout::TRASH;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -232,7 +232,7 @@ impl Trash {
         }
     }
 
-    /// A truncation frees `bytes`.
+    /// A truncation frees at least `bytes`.
     fn perform(&self, task: &Task, bytes: u64) -> io::Result<Outcome> {
         let path = trash_path(&task.source, task.id);
         let outcome = match task.step {
@@ -245,9 +245,10 @@ impl Trash {
                 is_exclusive.map(|is_exclusive| if is_exclusive { Outcome::Done } else { Outcome::InUse })
             }
             Step::Truncate => self.disk.open(&path, Open::Direct).and_then(|file| {
-                file.set_len(task.bytes - bytes)?;
+                let len = truncation_step(&*file, task.bytes - bytes);
+                file.set_len(len)?;
                 // A journaled file system collects discards until its next commit.
-                file.sync().map(|()| Outcome::Freed(bytes))
+                file.sync().map(|()| Outcome::Freed(task.bytes - len))
             }),
             Step::Unlink => self.disk.remove_file(&path).map(|()| Outcome::Done),
         };

@@ -7,6 +7,9 @@
 //! A broker that cannot open a file of its own ends. So storage's part is fixed at the start, and a cluster that grows
 //! takes its sockets from the clients' part.
 
+use super::syscalls;
+use ringlog_storage::reader::{PipeLimits, ReadLimits};
+
 /// The control executor, the Raft log, listeners, HTTP, the audit log, searches and the object store.
 const PROCESS: usize = 128;
 /// Each shard's rings and eventfds, and the files that its jobs open briefly.
@@ -21,6 +24,8 @@ const CLIENTS_WANTED: usize = 256;
 const PART_MIN: usize = 64;
 const WRITTEN_SEGMENTS_MAX: usize = 4096;
 const READ_SEGMENTS_MAX: usize = 32_768;
+/// Enough for five responses of the size that Java's consumer requests.
+const PIPES_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Descriptors {
@@ -29,7 +34,7 @@ pub(crate) struct Descriptors {
     fixed: usize,
     /// The most segments that are open for writing, in all directories together.
     pub written_segments: usize,
-    /// The same for reading.
+    /// The same for reading, with the pipes of reads.
     pub read_segments: usize,
 }
 
@@ -47,6 +52,17 @@ impl Descriptors {
         }
     }
 
+    /// Divides the part for reading between open segments and pipes.
+    pub fn limit_reads(&self, reads: ReadLimits) -> ReadLimits {
+        let allowed = if syscalls::may_splice() { user_pipe_bytes() / reads.pipes.bytes } else { 0 };
+        let count = (self.read_segments / 8).min(PIPES_MAX).min(allowed);
+        ReadLimits {
+            files: self.read_segments - 2 * count,
+            pipes: PipeLimits { count, ..reads.pipes },
+            ..reads
+        }
+    }
+
     fn sockets(&self) -> usize {
         self.limit.saturating_sub(self.fixed + self.written_segments + self.read_segments)
     }
@@ -60,6 +76,15 @@ impl Descriptors {
     /// Whether all parts together can exceed the limit.
     pub fn is_overcommitted(&self, peer_sockets: usize) -> bool {
         self.clients_max(peer_sockets) + peer_sockets > self.sockets()
+    }
+}
+
+/// Three quarters of the kernel's limit on one user's pipes. Beyond the limit, that user's other programs get tiny ones.
+fn user_pipe_bytes() -> usize {
+    let limit = std::fs::read_to_string("/proc/sys/fs/pipe-user-pages-soft").unwrap_or_default();
+    match limit.trim().parse::<usize>() {
+        Ok(pages @ 1..) => (pages / 4 * 3).saturating_mul(rustix::param::page_size()),
+        _ => usize::MAX,
     }
 }
 

@@ -50,6 +50,12 @@ const OTHERS: [Call; 19] = [
 const PIN: Call = ("sched_setaffinity", libc::SYS_sched_setaffinity, [0; 3]);
 /// Needed only to share reads. systemd's `@system-service` does not include it.
 const QUERY_PAGE_CACHE: Call = ("mincore", libc::SYS_mincore, [0; 3]);
+/// Needed only to send segments without a copy.
+const SPLICE: [Call; 3] = [
+    ("pipe2", libc::SYS_pipe2, [0, BAD, 0]),
+    ("splice", libc::SYS_splice, [0; 3]),
+    ("statx", libc::SYS_statx, [BAD, 0, 0]),
+];
 
 /// Needed only to lengthen time slices.
 const TIME_SLICE: [Call; 2] =
@@ -89,6 +95,15 @@ pub(crate) fn may_query_page_cache() -> bool {
     *IS_ALLOWED.get_or_init(|| {
         let result = check_calls("a system call", &[QUERY_PAGE_CACHE]);
         result.inspect_err(|cause| logging::warn!(cause, "consumers do not share their reads")).is_ok()
+    })
+}
+
+/// Whether the broker may send segments through pipes. If not, it copies them.
+pub(super) fn may_splice() -> bool {
+    static IS_ALLOWED: OnceLock<bool> = OnceLock::new();
+    *IS_ALLOWED.get_or_init(|| {
+        let result = check_calls("a system call", &SPLICE);
+        result.inspect_err(|cause| logging::warn!(cause, "segments are copied to sockets")).is_ok()
     })
 }
 

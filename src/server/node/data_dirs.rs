@@ -85,7 +85,7 @@ impl DataDirs {
         };
         let descriptors = self.descriptors(directory_count);
         let files = Files::new((descriptors.written_segments / directory_count).max(1));
-        let reads = ReadLimits { files: descriptors.read_segments, ..self.reads };
+        let reads = descriptors.limit_reads(self.reads);
         let segments = Segments::within(reads.divided(directory_count), self.shards);
         DataDir::new(id, path, ScheduledDisk::new(disk, device, trash), self.shards, files, segments)
     }

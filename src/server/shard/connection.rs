@@ -223,7 +223,7 @@ impl Conn {
     pub fn complete(&self, id: RequestId, response: Response, traced: Traced) {
         let bytes = match &response {
             Response::Bytes(bytes) => bytes.len(),
-            Response::Parts(parts, _) => parts.iter().map(|part| write::part_bytes(part).len()).sum(),
+            Response::Parts(parts, _) => parts.iter().map(write::part_size).sum(),
         };
         self.machine.borrow_mut().complete(id, Answer { response, traced }, bytes);
         self.wake_writer();
@@ -338,6 +338,10 @@ impl Conn {
         self.machine.borrow_mut().drain();
         self.wake_writer();
         self.wake_reader();
+    }
+
+    pub fn is_tls(&self) -> bool {
+        self.transport.is_tls()
     }
 
     /// Whether the connection is closed.

@@ -196,6 +196,7 @@ pub(super) fn start(
             rack: (has_rack && config.reads_from_nearest).then(|| Arc::from(request.rack_id)),
             read_committed: request.isolation_level == 1,
             exports: false,
+            takes_pipes: !conn.is_tls(),
         },
         keeps_order: request.session_epoch >= INITIAL_EPOCH,
         subscriber: RefCell::default(),

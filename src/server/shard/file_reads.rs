@@ -17,7 +17,7 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::background::Class;
 use ringlog_storage::disk::{Disk, is_damage};
 use ringlog_storage::read_plan::ColdRead;
-use ringlog_storage::reader::{ColdRecords, ReadAhead, Reading, Segments};
+use ringlog_storage::reader::{FileRecords, ReadAhead, Reading, Segments};
 use ringlog_storage::store::VolumeIx;
 use ringlog_storage::transactions::AbortedLookup;
 use std::cell::Cell;
@@ -155,7 +155,7 @@ pub(super) async fn read(
     reading: Reading,
     reader: Reader,
     is_wanted: impl Fn() -> bool,
-) -> Option<io::Result<(ColdRecords, i64)>> {
+) -> Option<io::Result<(FileRecords, i64)>> {
     let (volume, mut reading) = (reading.segment().location.volume(), reading.on_shard(shard.id));
     if !syscalls::may_query_page_cache() {
         reading.bypass_cache();
@@ -178,6 +178,9 @@ pub(super) async fn read(
             ControlFlow::Continue(unfinished) => reading = unfinished,
             ControlFlow::Break((result, ahead)) => {
                 drop(in_progress);
+                if let Ok((FileRecords::Piped(records), _)) = &result {
+                    shard.counters().spliced_bytes.add(records.bytes() as u64);
+                }
                 ahead.into_iter().for_each(|ahead| read_ahead(shard, volume, reader, ahead));
                 return Some(result);
             }

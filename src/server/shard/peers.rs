@@ -60,6 +60,10 @@ impl Peers {
         }
     }
 
+    fn takes_pipes(&self, follower: u64) -> bool {
+        self.followers.borrow().get(&follower).is_some_and(|connection| !connection.is_tls())
+    }
+
     fn disconnect_leaders(&self) {
         self.leaders.borrow().values().flatten().for_each(|connection| connection.close());
     }
@@ -102,8 +106,11 @@ pub(super) fn carry_out(shard: &Rc<Shard>, effect: PeerEffect) {
             peers.send_to_follower(to, std::iter::once(frame::records(head, bytes)).chain(records));
         }
         PeerEffect::SendFile(to, head, records) => {
-            shard.counters().replicated_bytes.add(records.len() as u64);
-            peers.send_to_follower(to, [frame::records(head, records.len()), records]);
+            shard.counters().replicated_bytes.add(records.bytes() as u64);
+            if let Some(connection) = peers.followers.borrow().get(&to) {
+                connection.push([frame::records(head, records.bytes())]);
+                connection.push_records(records);
+            }
         }
         PeerEffect::ReadFile(read) => begin_later(files::read(Rc::clone(shard), *read)),
         PeerEffect::CheckFile(check) => begin_later(files::check(Rc::clone(shard), *check)),

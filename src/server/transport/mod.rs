@@ -24,10 +24,12 @@ use crate::runtime::fd::{self, PollableFd};
 use crate::runtime::watchdog::Pulse;
 use crate::tls::Stream;
 use ringlog_net::outgoing::Outgoing;
+use ringlog_storage::reader::PipedRecords;
 use rustix::buffer::spare_capacity;
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::os::fd::AsFd;
 
 /// After a read of fewer bytes than this that did not fill its buffer, the socket is most likely still empty when they are
 /// handled. The reader then polls the socket instead of trying another read.
@@ -155,6 +157,12 @@ impl Transport {
     ///
     pub(crate) fn write_vectored(&self, slices: &[IoSlice<'_>]) -> Result<usize, IoError> {
         transfer(|| Writer(self).write_vectored(slices))
+    }
+
+    /// Sends the next bytes of `records`, at most `bytes_max`.
+    pub(crate) fn write_piped(&self, records: &mut PipedRecords, bytes_max: usize) -> Result<usize, IoError> {
+        assert!(!self.is_tls(), "pipes would bypass the encryption");
+        transfer(|| records.send(bytes_max, |pipe, len| pipe.send(self.socket().as_fd(), len)))
     }
 
     /// Writes and removes a prefix of `queue`, which must not be empty.

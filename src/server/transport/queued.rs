@@ -7,7 +7,9 @@ use crate::runtime::task;
 use crate::runtime::watchdog::Pulse;
 use bytes::Bytes;
 use ringlog_net::outgoing::Outgoing;
+use ringlog_storage::reader::PipedRecords;
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +24,8 @@ enum State {
 /// [`write_loop`](Self::write_loop) in a task.
 pub(crate) struct QueuedTransport {
     transport: Transport,
+    /// Piped records, each with the bytes before it. They precede `queue`.
+    piped: RefCell<VecDeque<(Outgoing, PipedRecords)>>,
     queue: RefCell<Outgoing>,
     state: Cell<State>,
     /// Wakes the write loop when the queue or the state changes.
@@ -31,7 +35,13 @@ pub(crate) struct QueuedTransport {
 impl QueuedTransport {
     pub(crate) fn new(transport: Transport) -> QueuedTransport {
         let state = Cell::new(State::Open);
-        QueuedTransport { transport, queue: RefCell::default(), state, changed: Signal::default() }
+        QueuedTransport {
+            transport,
+            piped: RefCell::default(),
+            queue: RefCell::default(),
+            state,
+            changed: Signal::default(),
+        }
     }
 
     /// The transport, for reading.
@@ -47,9 +57,30 @@ impl QueuedTransport {
         }
     }
 
+    /// The same for records in pipes.
+    pub(crate) fn send_piped(&self, records: PipedRecords) {
+        if self.is_open() {
+            self.piped.borrow_mut().push_back((self.queue.take(), records));
+            self.changed.set();
+        }
+    }
+
     /// Bytes that are queued and not yet written.
     pub(crate) fn queued_bytes(&self) -> usize {
-        self.queue.borrow().bytes()
+        let piped = self.piped.borrow();
+        let sizes = piped.iter().map(|(before, records)| before.bytes() + records.unsent_bytes());
+        self.queue.borrow().bytes() + sizes.sum::<usize>()
+    }
+
+    fn write_next(&self) -> Result<usize, IoError> {
+        let mut piped = self.piped.borrow_mut();
+        let written = match piped.front_mut() {
+            None => return self.transport.write_queue(&mut self.queue.borrow_mut()),
+            Some((before, _)) if before.bytes() > 0 => self.transport.write_queue(before),
+            Some((_, records)) => self.transport.write_piped(records, usize::MAX),
+        };
+        piped.pop_front_if(|(_, records)| records.unsent_bytes() == 0);
+        written
     }
 
     /// Whether [`send`](Self::send) still queues.
@@ -73,7 +104,7 @@ impl QueuedTransport {
     pub(crate) fn close(&self) {
         if self.state.replace(State::Closed) != State::Closed {
             self.transport.shutdown();
-            drop(self.queue.take());
+            drop((self.piped.take(), self.queue.take()));
             self.changed.set();
         }
     }
@@ -98,8 +129,7 @@ impl QueuedTransport {
                 self.changed.wait().await;
                 continue;
             }
-            let written = self.transport.write_queue(&mut self.queue.borrow_mut());
-            match written {
+            match self.write_next() {
                 Ok(count) => {
                     on_sent(count);
                     // A socket that accepts every write must not starve the other tasks.

@@ -51,7 +51,7 @@ fn reports_errors(kernel_release: &str) -> bool {
     numbers.next().flatten().zip(numbers.next().flatten()).is_some_and(|version| version >= KERNEL_MIN)
 }
 
-fn is_trusted(directory: &File) -> bool {
+pub(super) fn is_trusted(directory: &File) -> bool {
     // SAFETY: `stat` is plain data that the call fills, and the descriptor is open.
     let (result, stat) = unsafe {
         let mut stat: libc::statfs = std::mem::zeroed();

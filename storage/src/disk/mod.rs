@@ -10,8 +10,10 @@ mod file_system;
 pub mod mutant;
 mod parallel;
 mod real;
+pub(crate) mod splice;
 
 use crate::mutant::Mutant;
+use std::any::Any;
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
@@ -54,6 +56,20 @@ pub struct Entry {
     pub name: String,
     /// Whether it is a folder.
     pub is_dir: bool,
+}
+
+/// A queue of references to pages of files. Its calls never wait, and return the bytes that they have removed.
+pub trait Pipe: Any + Send + Sync {
+    /// Moves up to `len` bytes to a non-blocking socket.
+    ///
+    /// # Errors
+    /// The socket's error.
+    fn send(&mut self, socket: BorrowedFd<'_>, len: usize) -> io::Result<usize>;
+    /// Drops up to `len` bytes.
+    ///
+    /// # Errors
+    /// If the pipe is empty.
+    fn discard(&mut self, len: usize) -> io::Result<usize>;
 }
 
 /// An open file.
@@ -126,6 +142,20 @@ pub trait File: Send + Sync {
     fn load(&self, _position: u64, _len: u64) -> io::Result<()> {
         Ok(())
     }
+    /// Adds up to `len` bytes of a sealed segment to one of its disk's pipes, and returns their number.
+    ///
+    /// # Errors
+    /// As for [`File::read_at`]; `Unsupported` if a later write could change the bytes in the pipe.
+    fn splice_to(&self, _position: u64, _len: usize, _pipe: &mut dyn Pipe) -> io::Result<usize> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Maps a range that pipes hold. The caller drops the mapping before the pipes and the file.
+    ///
+    /// # Errors
+    /// If a page of the range is missing.
+    fn map(&self, _position: u64, _len: usize) -> io::Result<Box<dyn AsRef<[u8]>>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// A file system, rooted at the data folder.
@@ -190,6 +220,13 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_topics(&self, _segment: &dyn File) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
+    /// Creates a pipe with room for `bytes` in whole pages.
+    ///
+    /// # Errors
+    /// If the process is at one of the kernel's limits.
+    fn pipe(&self, _bytes: usize) -> io::Result<Box<dyn Pipe>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// How many threads recovery may use on this disk. With one, the order of its operations is deterministic.
     fn parallelism(&self) -> usize {
         1
@@ -232,6 +269,17 @@ pub fn is_damage(error: &io::Error) -> bool {
 pub fn cut_to_blocks(file: &dyn File, bytes: u64) -> io::Result<()> {
     let len = block_ceil(bytes);
     if file.size()? < len { Ok(()) } else { file.set_len(len) }
+}
+
+/// The length for one step of a gradual truncation, which would like to stop at `len`.
+///
+/// A socket holds spliced pages after their file is closed, and a truncation inside a cached folio zeroes the rest of that
+/// folio. So the step then continues to a boundary that no folio crosses.
+#[must_use]
+pub fn truncation_step(file: &dyn File, len: u64) -> u64 {
+    const FOLIO_BYTES_MAX: u64 = 2 << 20;
+    let is_cached = file.cached_bytes(len, 1) > 0 && !mutant::on(mutant::Mutant::TruncatesInsideFolio);
+    if is_cached { len - len % FOLIO_BYTES_MAX } else { len }
 }
 
 /// The folder part of a path, `""` for one at the top.

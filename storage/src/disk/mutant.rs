@@ -31,6 +31,10 @@ pub enum Mutant {
     CacheKeptAfterCompaction,
     /// Readers keep the damaged file that a patch has replaced.
     FileKeptAfterPatch,
+    /// A step of a truncation ends inside a folio that a socket holds.
+    TruncatesInsideFolio,
+    /// A pipe returns to the pool with bytes in it.
+    UsedPipePooled,
 }
 
 crate::mutant_switch!();

@@ -1,8 +1,10 @@
 //! [`Disk`] over the file system of the host.
 
 use super::file_system::FileSystem;
-use super::{BLOCK, Disk, Entry, File, Open};
+use super::splice::{self, KernelPipe};
+use super::{BLOCK, Disk, Entry, File, Open, Pipe};
 use crate::layout;
+use std::any::Any;
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
@@ -81,6 +83,7 @@ pub fn open_direct(options: &mut OpenOptions, flags: i32, path: &Path) -> io::Re
 struct RealFile {
     file: fs::File,
     direct: bool,
+    is_spliceable: OnceLock<bool>,
 }
 
 impl RealFile {
@@ -229,6 +232,18 @@ impl File for RealFile {
         }
         Ok(())
     }
+
+    fn splice_to(&self, position: u64, len: usize, pipe: &mut dyn Pipe) -> io::Result<usize> {
+        if !*self.is_spliceable.get_or_init(|| splice::is_spliceable(&self.file)) {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        let pipe: &mut KernelPipe = (pipe as &mut dyn Any).downcast_mut().expect("a pipe of this disk");
+        pipe.fill(&self.file, position, len)
+    }
+
+    fn map(&self, position: u64, len: usize) -> io::Result<Box<dyn AsRef<[u8]>>> {
+        Ok(Box::new(splice::map(&self.file, position, len)?))
+    }
 }
 
 impl Disk for RealDisk {
@@ -257,7 +272,7 @@ impl Disk for RealDisk {
             // An older version may have created the file. Only its owner can change the mode, so a failure is ignored.
             let _ = file.set_permissions(fs::Permissions::from_mode(0o600));
         }
-        Ok(Arc::new(RealFile { file, direct }))
+        Ok(Arc::new(RealFile { file, direct, is_spliceable: OnceLock::new() }))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<Entry>> {
@@ -344,6 +359,10 @@ impl Disk for RealDisk {
         // `syncfs` can leave writes in the drive's cache: XFS flushes it only if its log is dirty, and ext4 without a journal
         // writes metadata after its flush. The sync of a regular file always flushes the cache.
         segment.sync()
+    }
+
+    fn pipe(&self, bytes: usize) -> io::Result<Box<dyn Pipe>> {
+        Ok(Box::new(KernelPipe::new(bytes)?))
     }
 
     fn parallelism(&self) -> usize {

@@ -1,11 +1,12 @@
-//! A read of whole batches. It copies a window of the file into a buffer, and verifies the batches there.
+//! A read of whole batches. It copies a window of the file into a buffer or holds it in pipes, and verifies the batches.
 
-use super::ColdRecords;
 use super::ahead::ReadAhead;
+use super::pipes::{PipedWindow, Pipes};
 use super::segment::{Segment, behind, in_place};
+use super::{ColdRecords, FileRecords};
 use crate::batch::{BatchInfo, HEADER_BYTES, crc_is_right, peek};
 use crate::buffers::{Buffer, Buffers, size_for};
-use crate::disk::{block_ceil, block_floor};
+use crate::disk::{Disk, block_ceil, block_floor};
 use crate::epochs::Epochs;
 use crate::index::Place;
 use crate::read_plan::{ColdRead, READ_BYTES_MIN};
@@ -37,6 +38,8 @@ pub struct Reading {
     is_narrow: bool,
     has_begun: bool,
     window: Option<Window>,
+    may_pipe: bool,
+    piped: Option<PipedWindow>,
     /// The part of the file that the read has returned.
     returned: Range<u64>,
 }
@@ -72,6 +75,8 @@ impl Reading {
             is_narrow: false,
             has_begun: false,
             window: None,
+            may_pipe: false,
+            piped: None,
             returned: 0..0,
         }
     }
@@ -91,6 +96,12 @@ impl Reading {
         self
     }
 
+    /// Returns a large read of a sealed segment in pipes, if there are enough.
+    #[must_use]
+    pub fn piped(self) -> Reading {
+        Reading { may_pipe: self.read.sealed && !self.read.direct, ..self }
+    }
+
     /// Uses the buffers of this shard.
     #[must_use]
     pub fn on_shard(self, shard: usize) -> Reading {
@@ -100,6 +111,7 @@ impl Reading {
     /// Starts over with direct I/O.
     pub fn bypass_cache(&mut self) {
         (self.read.direct, self.opened, self.window) = (true, None, None);
+        (self.may_pipe, self.piped) = (false, None);
         (self.place, self.window_bytes, self.is_narrow) =
             (self.read.start, self.wanted.window_bytes(), false);
     }
@@ -133,17 +145,43 @@ impl Reading {
             .filter(|size| is_large(*size) && is_whole && info.last_offset() >= self.wanted.offsets.start)
     }
 
-    fn nothing(&self, buffers: &Buffers) -> (ColdRecords, i64) {
-        (ColdRecords::new(buffers.get(0), 0..0), self.wanted.offsets.start)
+    fn nothing(&self, buffers: &Buffers) -> (FileRecords, i64) {
+        (FileRecords::Copied(ColdRecords::new(buffers.get(0), 0..0)), self.wanted.offsets.start)
+    }
+
+    /// Continues to fill pipes, and then verifies their batches in a mapping. Unless that gives enough whole batches, the
+    /// read continues with a copy, which also reports any error.
+    fn pipe_on(
+        &mut self,
+        segment: &Segment,
+        mut window: PipedWindow,
+        from: Place,
+        piece_bytes: usize,
+    ) -> Option<(FileRecords, i64)> {
+        self.may_pipe = false;
+        if !window.fill(&*segment.file, piece_bytes).ok()? {
+            (self.may_pipe, self.piped) = (true, Some(window));
+            return None;
+        }
+        let mapping = segment.file.map(from.position, (window.range.end - from.position) as usize).ok()?;
+        let bytes = (*mapping).as_ref();
+        let cut = Cut::of(bytes, from.offset..self.read.end, &self.wanted, &self.read.epochs);
+        let Ok(Cut::Batches { start, end, end_offset }) = cut else { return None };
+        segment.batch_bytes.store(peek(&bytes[start..end]).ok()?.size, Ordering::Relaxed);
+        drop(mapping);
+        let records = window.into_records(start..end)?;
+        self.returned = from.position + start as u64..from.position + end as u64;
+        Some((FileRecords::Piped(Box::new(records)), end_offset))
     }
 
     /// See [`Segments::read_on`](super::Segments::read_on).
     pub(super) fn go_on(
         &mut self,
         segment: &Segment,
+        (disk, pipes): (&dyn Disk, &Pipes),
         buffers: &Buffers,
         piece_bytes: usize,
-    ) -> io::Result<Option<(ColdRecords, i64)>> {
+    ) -> io::Result<Option<(FileRecords, i64)>> {
         let from = *self.place.get_or_insert_with(|| segment.floor(self.wanted.offsets.start));
         if !std::mem::replace(&mut self.has_begun, true)
             && let Some(size) = self.large_batch_at(segment, from)
@@ -154,16 +192,32 @@ impl Reading {
             // A length above the window is checked before it enlarges the buffer.
             self.window_bytes = if size as u64 <= self.window_bytes { size } else { HEADER_BYTES } as u64;
         }
-        let mut window = match self.window.take() {
-            Some(window) => window,
-            None => {
-                let to = from.position.saturating_add(self.window_bytes).min(self.read.bytes);
-                if from.position + HEADER_BYTES as u64 > to {
-                    return Err(segment.too_short(from.position));
-                }
-                Window::new(buffers, from.position, to)
+        let to = from.position.saturating_add(self.window_bytes).min(self.read.bytes);
+        if from.position + HEADER_BYTES as u64 > to {
+            return Err(segment.too_short(from.position));
+        }
+        if self.may_pipe
+            && self.window.is_none()
+            && let Some(window) = self.piped.take().or_else(|| pipes.window(disk, from.position..to))
+        {
+            let found = self.pipe_on(segment, window, from, piece_bytes);
+            if found.is_some() || self.piped.is_some() {
+                return Ok(found);
             }
-        };
+        }
+        self.copy_on(segment, buffers, from, to, piece_bytes)
+    }
+
+    /// Continues to copy the window up to position `to`, and then verifies its batches.
+    fn copy_on(
+        &mut self,
+        segment: &Segment,
+        buffers: &Buffers,
+        from: Place,
+        to: u64,
+        piece_bytes: usize,
+    ) -> io::Result<Option<(FileRecords, i64)>> {
+        let mut window = self.window.take().unwrap_or_else(|| Window::new(buffers, from.position, to));
         match window.read_on(segment, piece_bytes) {
             Ok(true) => {}
             Ok(false) => {
@@ -187,7 +241,8 @@ impl Reading {
         match cut {
             Cut::Batches { start, end, end_offset } => {
                 self.returned = from.position + start as u64..from.position + end as u64;
-                Ok(Some((fitted(buffers, buffer, part.start + start..part.start + end), end_offset)))
+                let records = fitted(buffers, buffer, part.start + start..part.start + end);
+                Ok(Some((FileRecords::Copied(records), end_offset)))
             }
             Cut::Needs { start, offset, bytes } => {
                 let from = Place { offset, position: from.position + start as u64 };

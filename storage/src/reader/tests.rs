@@ -85,6 +85,7 @@ fn large_batches_are_read_once_and_only_if_they_are_returned() {
             for (mut reading, count) in [(planned().within_limit(), returned_within_limit), (planned(), 1)] {
                 let steps = || segments.read_on(&disk, &mut reading, usize::MAX).unwrap();
                 let (records, next) = std::iter::repeat_with(steps).flatten().next().unwrap();
+                let records = records.into_copied();
                 assert!(records.as_bytes() == batches[offset as usize][..count * size].to_vec());
                 assert_eq!(next, offset + count as i64);
                 returned += records.len() as u64;
@@ -128,6 +129,7 @@ fn a_long_read_is_done_in_pieces_and_reads_nothing_twice() {
                 None => pieces += 1,
             }
         };
+        let records = records.into_copied();
         assert!(records.as_bytes() == batches[1..].concat() && next == 5);
         let (largest, all) = (disk.largest_read(), disk.bytes_read() - before);
         assert_eq!((pieces, largest), (3, PIECE as u64));
@@ -162,7 +164,7 @@ fn a_read_ends_before_a_bad_sector() {
         let mut reading = Reading::planned(read.clone(), offset, 3, 1 << 20);
         loop {
             if let Some(result) = segments.read_on(&disk, &mut reading, 64 << 10).transpose() {
-                return result.map(|(records, _)| records);
+                return result.map(|(records, _)| records.into_copied());
             }
         }
     };
@@ -192,7 +194,7 @@ fn a_read_under_way_outlives_its_file_and_not_a_cut_of_its_log() {
         disk.remove_file(read.location.log_path()).unwrap();
         segments.forget(read.location.log_path());
         let (records, next) = segments.read_on(&disk, &mut first, usize::MAX).unwrap().unwrap();
-        assert!(records.as_bytes() == bytes && next == 3, "sealed: {sealed}");
+        assert!(records.into_copied().as_bytes() == bytes && next == 3, "sealed: {sealed}");
         segments.cut("topics", 1);
         let error = segments.read_on(&disk, &mut second, PIECE).err().map(|e| e.kind());
         assert_eq!(error, Some(io::ErrorKind::NotFound), "sealed: {sealed}");

@@ -3,7 +3,9 @@
 
 use super::World;
 use ringlog_storage::batch::split;
+use ringlog_storage::chunk::AlignedBuffer;
 use ringlog_storage::compression::DecodeLimits;
+use ringlog_storage::disk::{BLOCK, Disk, Open, truncation_step};
 use ringlog_storage::read_plan::ColdRead;
 use ringlog_storage::reader::{ScanRead, ScanWindow};
 use ringlog_storage::repair::PatchStatus;
@@ -16,6 +18,22 @@ pub enum Change {
     Compaction,
     Repair,
     Length,
+    SealedTruncation,
+    Deletion,
+    Reuse,
+}
+
+impl Change {
+    pub const ALL: [Change; 8] = [
+        Change::None,
+        Change::Truncation,
+        Change::Compaction,
+        Change::Repair,
+        Change::Length,
+        Change::SealedTruncation,
+        Change::Deletion,
+        Change::Reuse,
+    ];
 }
 
 impl World<'_> {
@@ -29,7 +47,55 @@ impl World<'_> {
             Change::Compaction => self.compact(),
             Change::Repair => self.damage_and_patch(),
             Change::Length => self.damage_length(),
+            Change::SealedTruncation => self.truncate_sealed(),
+            Change::Deletion => self.delete_sealed(false),
+            Change::Reuse => self.delete_sealed(true),
         }
+    }
+
+    /// Seals a segment of several folios, and sends it to a socket.
+    fn send_large_segment(&mut self) -> ColdRead {
+        self.broker.replicas.host().has_large_segments.set(true);
+        self.broker.configure(&[("segment.bytes", "1048576")]);
+        let (ix, offset) = (self.broker.ix(), self.values.len());
+        for batches in [50, 80] {
+            (0..batches).for_each(|_| self.append());
+            self.broker.replicas.store_mut().roll(ix);
+        }
+        self.broker.wait(2_000);
+        let (file, _) = self.read_batch(offset as i64, false);
+        self.read_from(file.base as usize);
+        file
+    }
+
+    /// As after an unclean election.
+    fn truncate_sealed(&mut self) {
+        let (file, ix) = (self.send_large_segment(), self.broker.ix());
+        let offset = self.rng.between(file.base as u64 + 1, file.end as u64 - 1) as i64;
+        if self.broker.replicas.store_mut().truncate(ix, offset) {
+            self.broker.run_until(|replicas| !replicas.store().is_truncating(ix));
+            self.counts.note("truncations of held pages");
+        }
+    }
+
+    /// Frees an expired segment's file in steps: all of it as the trash does, or as a seal does after it was reused.
+    fn delete_sealed(&mut self, is_reused: bool) {
+        let (segment, ix) = (self.send_large_segment(), self.broker.ix());
+        let (disk, path) = (self.broker.directory().disk.clone(), segment.location.to_string());
+        let file = disk.open(&path, Open::Direct).expect("a segment");
+        self.broker.replicas.store_mut().advance_start(ix, segment.end);
+        self.broker.run_until(|_| disk.contents(&path).is_none());
+        let len = if is_reused { BLOCK as u64 * self.rng.between(1, 6) } else { 0 };
+        if is_reused {
+            file.write_at(0, &AlignedBuffer::zeroed(len as usize)).expect("a write");
+        }
+        let mut size = file.size().expect("a size");
+        while size > len {
+            size =
+                truncation_step(&*file, size.saturating_sub(BLOCK as u64 * self.rng.between(1, 4))).max(len);
+            file.set_len(size).expect("a truncation");
+        }
+        self.counts.note(if is_reused { "overwrites of held pages" } else { "deletions of held pages" });
     }
 
     /// The batch at an offset, with its segment.

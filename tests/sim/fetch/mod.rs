@@ -1,5 +1,5 @@
 //! Fetches on one shard: the real fetch machine, sessions, quota, memory budget and replica manager, over a disk with a
-//! page cache.
+//! page cache. Sockets hold spliced pages until the end of a run, and those must not change.
 //!
 //! Each consumer reads the one log at several offsets, as if those were partitions. Links and the time of a read are
 //! modelled, also of one from the archive. The cluster simulator runs the same machine with the real archive.
@@ -10,6 +10,7 @@ mod session;
 use self::changes::Change;
 use self::session::{Session, Wanted};
 use crate::counts::Counts;
+use crate::disk::Held;
 use crate::rng::Rng;
 use crate::search::broker::{Broker, KEY};
 use crate::seeds::{self, Simulated, must_be_caught};
@@ -27,9 +28,10 @@ use ringlog_machine::data_plane::key_index::Tuning;
 use ringlog_machine::data_plane::replica::{
     Consumer, FetchBudget, PartitionFetch, PartitionRead, RecordHandle, ResumedReads, Tier,
 };
-use ringlog_storage::batch::{BatchBuilder, split};
+use ringlog_storage::batch::{BatchBuilder, crc_is_right, split};
 use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::mutant as disk_mutant;
+use ringlog_storage::mutant as storage_mutant;
 use ringlog_storage::repair::mutant as repair_mutant;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -67,6 +69,7 @@ struct Client {
     request: Request,
     partition_max_bytes: i32,
     link_bytes_per_ms: usize,
+    takes_pipes: bool,
     requests: usize,
     session: Session,
     /// The lanes of its request, as partitions.
@@ -96,6 +99,8 @@ struct World<'a> {
     /// All clients share it.
     quota: Option<(Rate, Bucket)>,
     clients: Vec<Client>,
+    /// The pages that sockets hold, with the bytes that they had when they were sent.
+    sockets: Vec<(Held, Vec<u8>)>,
     events: BinaryHeap<Reverse<(u64, Event)>>,
     now_ms: u64,
     trace: Trace,
@@ -105,6 +110,10 @@ impl Simulated for World<'_> {
     const SEEDS: u64 = 100;
     const EXPECTED: &'static [&'static str] = &[
         "records from files",
+        "records from pipes",
+        "truncations of held pages",
+        "deletions of held pages",
+        "overwrites of held pages",
         "responses that shrank",
         "waits for memory",
         "waits for records",
@@ -124,11 +133,14 @@ impl Simulated for World<'_> {
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         let mut rng = Rng::new(seed);
-        let change =
-            rng.pick(&[Change::None, Change::Truncation, Change::Compaction, Change::Repair, Change::Length]);
+        let change = rng.pick(&Change::ALL);
         let mut world = World::new(rng, counts, change == Change::Compaction);
         world.run_clients();
         world.change_log(change);
+        assert!(
+            world.sockets.iter().all(|(held, sent)| held.bytes() == *sent),
+            "a socket's pages have changed"
+        );
         world.trace.value()
     }
 }
@@ -149,6 +161,7 @@ impl World<'_> {
             grants: Vec::new(),
             quota: rng.percent(30).then_some((rate, Bucket::default())),
             clients: Vec::new(),
+            sockets: Vec::new(),
             events: BinaryHeap::new(),
             now_ms: 0,
             trace: Trace::default(),
@@ -218,6 +231,7 @@ impl World<'_> {
             },
             partition_max_bytes: rng.pick(&[1_000, 1 << 20]),
             link_bytes_per_ms: rng.pick(&[100, 1 << 20]),
+            takes_pipes: rng.percent(70),
             requests: 0,
             session: Session::new(rng.percent(70)),
             plan: None,
@@ -428,7 +442,8 @@ impl World<'_> {
                 continue;
             }
             let directory = &self.broker.directories[file.segment.location.volume().index()];
-            let mut reading = file.reading(&Consumer::default());
+            let mut reading =
+                file.reading(&Consumer { takes_pipes: self.clients[id].takes_pipes, ..Consumer::default() });
             let pieces = || directory.segments.read_on(&directory.disk, &mut reading, usize::MAX).transpose();
             match std::iter::repeat_with(pieces).flatten().next().expect("a read ends") {
                 Ok((records, end_offset)) => {
@@ -461,10 +476,23 @@ impl World<'_> {
             (client.plan.take().expect("it has a request"), self.rng.between(1, 1 << 30) as i32);
         let finish = self.sessions.finish(self.now_ms, plan, &results, &[session_id]);
         client.session.on_response(finish.session_id);
-        for ((lane, read), is_included) in lanes.into_iter().zip(reads).zip(finish.include) {
+        for ((lane, mut read), is_included) in lanes.into_iter().zip(reads).zip(finish.include) {
             assert_eq!(read.error.is_error(), self.is_damaged, "{:?}", read.error);
             assert!(is_included || (read.bytes == 0 && !read.error.is_error()), "a session hides a result");
-            consume(&mut client.lanes[lane], &read, &self.values);
+            let mut bytes = Vec::new();
+            for records in &mut read.records {
+                let RecordHandle::Piped(records) = records else {
+                    bytes.extend(records.as_bytes());
+                    continue;
+                };
+                let held = Held::send(records, self.rng.pick(&[100, usize::MAX]));
+                let sent = held.bytes();
+                bytes.extend(&sent);
+                self.sockets.push((held, sent));
+                self.counts.note("records from pipes");
+            }
+            assert!(stored_batches(&bytes) == read.bytes, "a response has other bytes than were verified");
+            consume(&mut client.lanes[lane], &bytes, &self.values);
             size += read.bytes;
         }
         assert!(size <= client.request.max_bytes.max(BATCH_BYTES_MAX), "a response exceeds its limit");
@@ -478,11 +506,14 @@ impl World<'_> {
     }
 }
 
+/// The size of the leading whole batches whose checksums are right.
+fn stored_batches(bytes: &[u8]) -> usize {
+    split(bytes).take_while(|(_, batch)| crc_is_right(batch)).map(|(info, _)| info.size).sum()
+}
+
 /// Compares the records of a response with the log's values, and advances the lane.
-fn consume(lane: &mut Lane, read: &PartitionRead, values: &[Option<Vec<u8>>]) {
-    let bytes = read.records.iter().map(RecordHandle::as_bytes).collect::<Vec<_>>().concat();
-    assert_eq!(split(&bytes).map(|(info, _)| info.size).sum::<usize>(), read.bytes, "whole batches");
-    for (info, batch) in split(&bytes) {
+fn consume(lane: &mut Lane, bytes: &[u8], values: &[Option<Vec<u8>>]) {
+    for (info, batch) in split(bytes) {
         let (last, has_record) = (info.last_offset() as usize, info.record_count > 0);
         assert!(info.last_offset() >= lane.offset, "a consumer gets every record once");
         let skipped = &values[lane.offset as usize..last + usize::from(!has_record)];
@@ -520,6 +551,18 @@ fn catches_an_unchecked_length() {
             check,
             seed,
         );
+    }
+}
+
+#[test]
+fn catches_each_change_of_pages_in_transit() {
+    const CHANGED: &str = "a socket's pages have changed";
+    must_be_caught::<World<'_>, _>(storage_mutant::Mutant::TruncateInPlace, storage_mutant::set, CHANGED, 1);
+    for (bug, check) in [
+        (disk_mutant::Mutant::TruncatesInsideFolio, CHANGED),
+        (disk_mutant::Mutant::UsedPipePooled, "a pipe has its last owner's bytes"),
+    ] {
+        must_be_caught::<World<'_>, _>(bug, disk_mutant::set, check, 1);
     }
 }
 

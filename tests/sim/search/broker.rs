@@ -20,7 +20,7 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::stored;
 use ringlog_storage::compression::DecodeLimits;
 use ringlog_storage::job::{Files, run};
-use ringlog_storage::reader::Segments;
+use ringlog_storage::reader::{PipeLimits, ReadLimits, Segments};
 use ringlog_storage::recovery::{Plan, recover};
 use ringlog_storage::store::{DELTAS_MAX, LogSettings, PartitionIx, Store, StoreSettings, VolumeIx};
 use ringlog_storage::wal::writer::WalSettings;
@@ -92,7 +92,9 @@ pub struct Directory {
 
 impl Directory {
     fn new(disk: SimDisk) -> Directory {
-        Directory { disk, segments: Segments::new(8), files: Files::new(8) }
+        let pipes = PipeLimits { count: 24, bytes: 4 << 10, records_bytes_min: 1_000 };
+        let segments = Segments::within(ReadLimits { files: 8, pipes, ..ReadLimits::default() }, 1);
+        Directory { disk, segments, files: Files::new(8) }
     }
 }
 

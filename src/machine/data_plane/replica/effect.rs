@@ -15,6 +15,7 @@ use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::compaction::{Budget, Pass};
 use ringlog_storage::job::{Job, JobId};
 use ringlog_storage::read_plan::ColdRead;
+use ringlog_storage::reader::FileRecords;
 use ringlog_storage::store::{PartitionIx, VolumeIx};
 use ringlog_storage::transactions::Outcome;
 use std::collections::VecDeque;
@@ -145,7 +146,7 @@ pub enum PeerEffect {
     /// Send batches from memory to a follower.
     SendTail(u64, Head, Vec<ChunkSlice>),
     /// Send batches that were read from a file to a follower.
-    SendFile(u64, Head, Bytes),
+    SendFile(u64, Head, FileRecords),
     /// Read batches from a file, and report `on_file_read`.
     ReadFile(Box<FileRead>),
     /// Check a batch in its file, and report `on_corrupt_file` if it is corrupt.

@@ -16,9 +16,9 @@ use crate::data_plane::partition::{
     Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader, PurgeOffset, Receipt, SeedResponse, Tell,
     receipts, steps,
 };
-use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::is_damage;
+use ringlog_storage::reader::FileRecords;
 use ringlog_storage::store::{PartitionIx, VolumeIx};
 use std::io;
 
@@ -181,13 +181,13 @@ impl<H: Host> Peers<'_, H> {
 
 impl<H: Host> ReplicaManager<H> {
     /// A [`PeerEffect::ReadFile`] has returned batches and their end offset, or has failed.
-    pub fn on_file_read(&mut self, now: Time, read: &FileRead, result: io::Result<(Bytes, i64)>) {
+    pub fn on_file_read(&mut self, now: Time, read: &FileRead, result: io::Result<(FileRecords, i64)>) {
         let FileRead { to, head, ix, offset, .. } = *read;
         let is_current = self.logs.is_read_current(&self.table, ix, &read.read, offset);
         let Logs { store, replication, actions, .. } = &mut self.logs;
         match result {
             Ok((records, end_offset)) if is_current => {
-                replication.file_read(to, head, Some((end_offset, records.len() as u64)), store);
+                replication.file_read(to, head, Some((end_offset, records.bytes() as u64)), store);
                 // Earlier messages for this follower must leave first.
                 self.process_replication_actions(now);
                 self.out.push(Effect::Peer(PeerEffect::SendFile(to, head, records)));

@@ -82,7 +82,7 @@ fn sent_parts(pieces: &[&[u8]]) -> Vec<(usize, Range<usize>)> {
 /// kafka-go gets past the removed last records of a compressed batch only if another batch follows in the response. So if
 /// such a batch is alone, this adds an empty batch for its last offset.
 fn close_lone_batch(read: &mut PartitionRead) {
-    if read.records.is_empty() {
+    if read.records.first().and_then(RecordHandle::in_memory).is_none() {
         return;
     }
     let mut bytes = read.records.iter().flat_map(RecordHandle::as_bytes).copied();

@@ -24,10 +24,18 @@ const WRITE_BYTES_BESIDE_COMMITS_MAX: usize = 128 << 10;
 /// The same beside a moderate load. Each write wakes the consumer, and the smaller size costs a third of the shard's rate.
 const WRITE_BYTES_BESIDE_MODERATE_LOAD_MAX: usize = 512 << 10;
 
-pub(super) fn part_bytes(part: &Part<RecordHandle>) -> &[u8] {
+pub(super) fn part_size(part: &Part<RecordHandle>) -> usize {
     match part {
-        Part::Bytes(bytes) => bytes,
-        Part::Records(records) => records.as_bytes(),
+        Part::Bytes(bytes) => bytes.len(),
+        Part::Records(records) => records.bytes(),
+    }
+}
+
+/// `None` for records in pipes.
+fn part_bytes(part: &Part<RecordHandle>) -> Option<&[u8]> {
+    match part {
+        Part::Bytes(bytes) => Some(bytes),
+        Part::Records(records) => records.in_memory(),
     }
 }
 
@@ -62,7 +70,7 @@ pub(super) async fn write_loop(shard: Rc<Shard>, conn: Rc<Conn>) {
                 std::thread::yield_now();
                 Err(IoError::WouldBlock)
             }
-            false => write(&shard, &conn, &pieces, sent_of_first, &mut must_yield),
+            false => write(&shard, &conn, &mut pieces, sent_of_first, &mut must_yield),
         };
         match result {
             Ok(count) => {
@@ -71,8 +79,8 @@ pub(super) async fn write_loop(shard: Rc<Shard>, conn: Rc<Conn>) {
                 sent_of_first = remove_sent(&shard, &conn, &mut pieces, sent_of_first + count);
                 conn.machine.borrow_mut().sent(shard.timing.now_ms(), count);
                 conn.wake_reader();
-                if conn.transport.is_tls() && !pieces.is_empty() {
-                    // A client that reads as fast as the shard encrypts never blocks the socket.
+                if !pieces.is_empty() {
+                    // A client that reads as fast as the shard encrypts or splices never blocks the socket.
                     task::yield_if_needed().await;
                 }
             }
@@ -117,7 +125,7 @@ fn gather(shard: &Shard, conn: &Conn, pieces: &mut VecDeque<Piece>) {
                 None
             }
             Response::Parts(parts, held) => {
-                pieces.extend(parts.into_iter().filter(|part| !part_bytes(part).is_empty()).map(Piece::new));
+                pieces.extend(parts.into_iter().filter(|part| part_size(part) > 0).map(Piece::new));
                 held
             }
         };
@@ -135,14 +143,22 @@ fn gather(shard: &Shard, conn: &Conn, pieces: &mut VecDeque<Piece>) {
 fn write(
     shard: &Shard,
     conn: &Conn,
-    pieces: &VecDeque<Piece>,
+    pieces: &mut VecDeque<Piece>,
     skip: usize,
     must_yield: &mut bool,
 ) -> Result<usize, IoError> {
+    if let Part::Records(RecordHandle::Piped(records)) = &mut pieces[0].part {
+        let bytes_max = write_bytes_max(shard);
+        return conn
+            .transport
+            .write_piped(records, bytes_max)
+            .inspect(|_| *must_yield = bytes_max < usize::MAX);
+    }
     let mut slices = [IoSlice::new(&[]); WRITE_SLICES_MAX];
     let (mut count, mut length, mut limit) = (0, 0, None);
-    for (slice, piece) in slices.iter_mut().zip(pieces) {
-        let bytes = &part_bytes(&piece.part)[if count == 0 { skip } else { 0 }..];
+    for (slice, piece) in slices.iter_mut().zip(&*pieces) {
+        let Some(bytes) = part_bytes(&piece.part) else { break };
+        let bytes = &bytes[if count == 0 { skip } else { 0 }..];
         count += 1;
         if length + bytes.len() > WRITE_BYTES_BESIDE_COMMITS_MAX {
             let room = *limit.get_or_insert_with(|| write_bytes_max(shard)) - length;
@@ -191,7 +207,7 @@ fn release_sent_memory(conn: &Conn, pieces: &mut VecDeque<Piece>) {
 fn remove_sent(shard: &Shard, conn: &Conn, pieces: &mut VecDeque<Piece>, mut sent: usize) -> usize {
     let mut whole = 0;
     for Piece { part, traced, .. } in &mut *pieces {
-        let Some(rest) = sent.checked_sub(part_bytes(part).len()) else { break };
+        let Some(rest) = sent.checked_sub(part_size(part)) else { break };
         (sent, whole) = (rest, whole + 1);
         traced.iter_mut().for_each(|traced| traced.mark(Stage::Send, shard.timing.now_ns()));
     }

@@ -72,7 +72,7 @@ impl Fetch {
             let partitions = by_topic.remove(&topic).expect("every topic of the order has its partitions");
             writer.topic(topic.as_ref(), partitions.len());
             for data in partitions {
-                writer.partition_with(data, |records| records.as_bytes().len());
+                writer.partition_with(data, RecordHandle::bytes);
             }
         }
         let frame = writer.finish(leaders.endpoints());

@@ -10,6 +10,7 @@ use crate::transport::tcp_info::SegmentCounts;
 use crate::transport::{IoError, QueuedTransport, SHORT_READ_BYTES, Transport};
 use bytes::Bytes;
 use ringlog_machine::data_plane::partition::Broken;
+use ringlog_storage::reader::FileRecords;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -43,6 +44,17 @@ impl Connection {
     /// Queues the pieces of a frame.
     pub fn push(&self, pieces: impl IntoIterator<Item = Bytes>) {
         self.link.send(pieces);
+    }
+
+    pub fn push_records(&self, records: FileRecords) {
+        match records {
+            FileRecords::Copied(records) => self.link.send([Bytes::from_owner(records)]),
+            FileRecords::Piped(records) => self.link.send_piped(*records),
+        }
+    }
+
+    pub fn is_tls(&self) -> bool {
+        self.link.transport().is_tls()
     }
 
     /// Closes the connection, which ends its reader and its writer.

@@ -3,7 +3,6 @@
 use crate::logging;
 use crate::shard::Shard;
 use crate::shard::file_reads::{self, Reader};
-use bytes::Bytes;
 use ringlog_machine::data_plane::partition::is_whole_at;
 use ringlog_machine::data_plane::replica::{FileCheck, FileRead};
 use ringlog_storage::disk::is_damage;
@@ -13,13 +12,13 @@ use std::rc::Rc;
 pub(in crate::shard) async fn read(shard: Rc<Shard>, read: FileRead) {
     // The follower's window bounds the memory of a copy.
     let reading = Reading::planned(read.read.clone(), read.offset, read.limit, read.max_bytes);
+    let reading = if shard.peers.takes_pipes(read.to) { reading.piped() } else { reading };
     let result =
         file_reads::read(&shard, reading, Reader::Follower, || true).await.expect("it is always wanted");
     if let Some(error) = result.as_ref().err().filter(|error| is_damage(error)) {
         // The follower retries again and again, and the machine reports corruption once.
         logging::debug!(offset = read.offset, %error, "cannot read records for a follower");
     }
-    let result = result.map(|(records, end_offset)| (Bytes::from_owner(records), end_offset));
     shard.pulse().beat();
     shard.input().replicas.on_file_read(shard.timing.read_time(), &read, result);
 }

@@ -6,7 +6,6 @@ use super::{ControlEvent, Fault, Promise, Proposer, ShardId, World};
 use crate::cluster::broker::{Replica, SimHost, Volume};
 use crate::seeds::is_repeated;
 use crate::trace::Trace;
-use bytes::Bytes;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::ImageChange;
 use ringlog_machine::cluster::metadata::{Command, Image, IsrChange, Reply};
@@ -26,6 +25,7 @@ use ringlog_storage::batch::{self, Checked};
 use ringlog_storage::compaction::{Budget, Pass};
 use ringlog_storage::job::{self, Job, JobId, Output};
 use ringlog_storage::read_plan::ColdRead;
+use ringlog_storage::reader::FileRecords;
 use ringlog_storage::store::{PartitionIx, VolumeIx};
 use std::io;
 use std::sync::Arc;
@@ -387,7 +387,9 @@ impl World {
                 self.trace.note("records", "", Trace::of(&bytes));
                 self.send(to, Frame::Records(head, bytes));
             }
-            PeerEffect::SendFile(to, head, bytes) => self.send(to, Frame::Records(head, bytes.into())),
+            PeerEffect::SendFile(to, head, records) => {
+                self.send(to, Frame::Records(head, records.into_copied().as_bytes().to_vec()))
+            }
             PeerEffect::ReadFile(read) => {
                 self.counts.note("files read for followers");
                 self.after_read(id, ShardEvent::ReadFile(read));
@@ -499,7 +501,7 @@ impl World {
                     found.is_ok() || disk.has_rotted(),
                     "what was neither truncated nor deleted can be read"
                 );
-                found.map(|(records, end)| (Bytes::copy_from_slice(records.as_bytes()), end))
+                found.map(|(records, end)| (FileRecords::Copied(records), end))
             }
         };
         shard.machine.replicas.on_file_read(now, file, result);

@@ -9,7 +9,7 @@ use crate::data_plane::replica::{RecordHandle, resume};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::HEADER_BYTES;
 use ringlog_storage::read_plan::ColdRead;
-use ringlog_storage::reader::{ColdRecords, Reading};
+use ringlog_storage::reader::{FileRecords, Reading};
 use ringlog_storage::transactions::AbortedLookup;
 use std::sync::Arc;
 
@@ -29,6 +29,8 @@ pub struct Consumer {
     pub read_committed: bool,
     /// Whether it is a backup, which gets the batches as they are stored, and the [state of the log](PartitionRead::exported).
     pub exports: bool,
+    /// Whether its records may be [piped](RecordHandle::Piped): they go to a socket as they are, without TLS.
+    pub takes_pipes: bool,
 }
 
 /// One partition of a fetch request.
@@ -120,6 +122,8 @@ impl SegmentRead {
     pub fn reading(&self, consumer: &Consumer) -> Reading {
         let reading = Reading::planned(self.segment.clone(), self.offset, self.limit, self.max_bytes);
         let reading = if self.allows_oversized { reading } else { reading.within_limit() };
+        // The batches of a compacted log are inspected, and some are left out.
+        let reading = if consumer.takes_pipes && !self.is_compacted { reading.piped() } else { reading };
         if consumer.exports { reading } else { reading.skipping_empty() }
     }
 }
@@ -232,11 +236,12 @@ impl PartitionRead {
     }
 
     /// Takes the result of the read from a file: batches, and the offset after them.
-    pub fn fill(&mut self, file: &SegmentRead, records: ColdRecords, end_offset: i64) {
+    pub fn fill(&mut self, file: &SegmentRead, records: FileRecords, end_offset: i64) {
         (self.bytes, self.memory) = (0, 0);
-        if !records.is_empty() {
-            (self.bytes, self.memory) = (records.len(), records.memory());
-            self.records.push(RecordHandle::Cold(records));
+        if records.bytes() > 0 {
+            let records = RecordHandle::from(records);
+            (self.bytes, self.memory) = (records.bytes(), records.memory());
+            self.records.push(records);
             self.trim(file.is_compacted, end_offset);
             self.aborted.iter_mut().for_each(|aborted| aborted.end_at(end_offset));
         } else {
