@@ -7,6 +7,7 @@
 
 use super::Device;
 use crate::clock::monotonic_ms;
+use crate::host::syscalls;
 use crate::logging;
 use ringlog_machine::base::io::Operation;
 use ringlog_machine::base::io::trash::{
@@ -245,7 +246,9 @@ impl Trash {
                 is_exclusive.map(|is_exclusive| if is_exclusive { Outcome::Done } else { Outcome::InUse })
             }
             Step::Truncate => self.disk.open(&path, Open::Direct).and_then(|file| {
-                let len = truncation_step(&*file, task.bytes - bytes);
+                let len = task.bytes - bytes;
+                // Without that call, nothing is spliced either.
+                let len = if syscalls::may_query_page_cache() { truncation_step(&*file, len) } else { len };
                 file.set_len(len)?;
                 // A journaled file system collects discards until its next commit.
                 file.sync().map(|()| Outcome::Freed(task.bytes - len))

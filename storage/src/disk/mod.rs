@@ -7,6 +7,7 @@
 #[cfg(test)]
 pub(crate) mod faulty;
 mod file_system;
+mod mapping;
 pub mod mutant;
 mod parallel;
 mod real;
@@ -152,7 +153,7 @@ pub trait File: Send + Sync {
     /// Maps a range that pipes hold. The caller drops the mapping before the pipes and the file.
     ///
     /// # Errors
-    /// If a page of the range is missing.
+    /// If the process is at the kernel's limit on mappings.
     fn map(&self, _position: u64, _len: usize) -> io::Result<Box<dyn AsRef<[u8]>>> {
         Err(io::ErrorKind::Unsupported.into())
     }

@@ -1,6 +1,7 @@
 //! [`Disk`] over the file system of the host.
 
 use super::file_system::FileSystem;
+use super::mapping::Mapping;
 use super::splice::{self, KernelPipe};
 use super::{BLOCK, Disk, Entry, File, Open, Pipe};
 use crate::layout;
@@ -242,7 +243,7 @@ impl File for RealFile {
     }
 
     fn map(&self, position: u64, len: usize) -> io::Result<Box<dyn AsRef<[u8]>>> {
-        Ok(Box::new(splice::map(&self.file, position, len)?))
+        Ok(Box::new(Mapping::new(&self.file, position, len)?))
     }
 }
 

@@ -1,8 +1,7 @@
-//! Pipes that hold pages of files, and mappings of those pages.
+//! Pipes that hold pages of files.
 
 use super::file_system::is_trusted;
 use super::{BLOCK, Pipe};
-use memmap2::{Advice, Mmap, MmapOptions};
 use rustix::fs::{AtFlags, StatxFlags, statx};
 use rustix::pipe::{SpliceFlags, fcntl_setpipe_size, splice};
 use std::fs::File;
@@ -49,14 +48,4 @@ pub(crate) fn is_spliceable(file: &File) -> bool {
     rustix::param::page_size() == BLOCK
         && is_trusted(file)
         && status.is_ok_and(|status| status.stx_dio_offset_align > 0)
-}
-
-/// Maps a range whose pages a pipe holds.
-pub(super) fn map(file: &File, position: u64, len: usize) -> io::Result<Mmap> {
-    // SAFETY: a sealed segment is neither written nor truncated while it is open, and the kernel cannot reclaim pages that a
-    // pipe holds.
-    let mapping = unsafe { MmapOptions::new().offset(position).len(len).map(file) }?;
-    // A missing page is an error here, and would be a SIGBUS later.
-    mapping.advise(Advice::PopulateRead)?;
-    Ok(mapping)
 }

@@ -62,6 +62,13 @@ impl IndexScans {
         })
     }
 
+    /// Drops the scans that have not begun. Readers index those segments as far as they need.
+    pub fn cancel_queued(&mut self) {
+        for ix in self.queue.drain(self.queue.len().min(1)..) {
+            self.scans.remove(&ix);
+        }
+    }
+
     /// The log whose index file is being written. Its segments must not be removed meanwhile.
     pub fn writing(&self) -> Option<PartitionIx> {
         self.queue.front().copied().filter(|_| matches!(self.phase, Phase::Writing))
@@ -205,6 +212,17 @@ mod tests {
         life.settle();
         let files = [0, 1, 2].map(|partition| stored(directory.path(), partition));
         assert!(matches!(files, [Some((10, true)), Some((10, true)), Some((9.., false))]), "{files:?}");
+    }
+
+    #[test]
+    fn a_stop_waits_for_one_scan_at_most() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = FaultyDisk::new(directory.path());
+        let (mut life, _) = restart(&disk);
+        let (id, scan) = hold_scans(&mut life).pop().unwrap();
+        assert!(!life.store.write_out());
+        life.run(id, scan);
+        assert!(hold_scans(&mut life).is_empty() && life.store.write_out());
     }
 
     #[test]

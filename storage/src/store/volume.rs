@@ -446,6 +446,7 @@ impl<B: CommitBuffer> Volume<B> {
     /// See [`Store::write_out`](super::Store::write_out).
     pub fn write_out(&mut self, shard: &mut ShardState) -> bool {
         self.write_all_gathered(&mut shard.logs);
+        self.index_scans.cancel_queued();
         let is_at_rest = !self.cycle.is_active() && self.jobs.is_idle();
         if is_at_rest && self.cycle.is_dirty() {
             self.begin_checkpoint(shard);

@@ -38,12 +38,12 @@ impl Estimate {
         let are_full = average.received_with_full_window > average.received / 2.0;
         // With replicas, the slowest drive of the cluster holds the producers back, and this one need never saturate.
         let used = write_limit.map(|limit| average.written_bytes / limit).filter(|used| *used >= HEAVY_SHARE);
+        // Appends explain two writes of each byte. More are those of compaction or a move.
+        let are_own_writes = average.written_bytes <= 2.0 * GATHERED_COST * average.appended;
         // At the start of a saturation, the average is too low.
         if limited.is_some_and(|rate| average.appended >= REACHED_SHARE * rate) {
             self.observed = are_full.then_some(average.appended);
-        } else if let Some(used) =
-            used.filter(|_| are_full && average.indebted_bytes < average.appended / 10.0)
-        {
+        } else if let Some(used) = used.filter(|_| are_full && are_own_writes) {
             self.observed = Some(average.appended / used.min(1.0));
         }
         let refuting_share = if is_gathering { REFUTING_FACTOR } else { REACHED_SHARE };
@@ -84,8 +84,13 @@ mod tests {
 
     #[test]
     fn full_windows_show_the_rate_of_a_drive_that_waits_for_a_slower_one() {
-        for (written_bytes, full, expected) in [(36.0, 6.0, 20.0), (36.0, 0.0, 36.0), (20.0, 6.0, 36.0)] {
-            let (appended, received) = (written_bytes / 2.0, 6.0);
+        for (appended, written_bytes, full, expected) in [
+            (18.0, 36.0, 6.0, 20.0),
+            (18.0, 36.0, 0.0, 36.0),
+            (10.0, 20.0, 6.0, 36.0),
+            (6.0, 36.0, 6.0, 36.0),
+        ] {
+            let received = 6.0;
             let rates = Rates {
                 appended,
                 written_bytes,

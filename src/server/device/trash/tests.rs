@@ -67,6 +67,9 @@ impl Fixture {
     fn with_segment(root: &Path) -> Fixture {
         fs::create_dir_all(root.join(parent(SEGMENT))).unwrap();
         fs::write(root.join(SEGMENT), vec![7; BYTES as usize]).unwrap();
+        let file = RealDisk::new(root).open(SEGMENT, Open::Read).unwrap();
+        file.sync().unwrap();
+        file.drop_cache();
         Fixture::start(root)
     }
 
@@ -112,6 +115,18 @@ fn the_rename_is_durable_before_the_first_truncation_also_after_a_restart() {
         assert_eq!(*lock(&fixture.recorder.1), [synced, TRASH]);
         assert!(fixture.lengths()[0] >= BYTES - MIB && fixture.drain() >= 2);
         assert!(fixture.device.stats(Class::Deletion).bytes >= BYTES);
+    }
+}
+
+#[test]
+fn no_truncation_ends_inside_a_cached_folio() {
+    let root = folder();
+    let fixture = Fixture::with_segment(root.path());
+    assert!(is_intact(&fs::read(root.path().join(SEGMENT)).unwrap()));
+    fixture.disk.remove_file(SEGMENT).unwrap();
+    while let [len] = fixture.lengths()[..] {
+        assert!([BYTES, 2 * MIB, 0].contains(&len), "{len}");
+        fixture.step();
     }
 }
 
