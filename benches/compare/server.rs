@@ -197,7 +197,9 @@ impl Server {
             mounts: Vec::new(),
         };
         if setup.args.drive.tls && layout.brokers() == 1 {
-            server.tls = Some(TlsListener::new(&server.dir.join("tls"))?);
+            // Kafka's script empties the server's directory.
+            let certificates = tempfile::Builder::new().prefix("tls-").tempdir_in(&setup.args.out)?.keep();
+            server.tls = Some(TlsListener::new(&certificates.join("tls"))?);
         }
         if peer.is_kafka() {
             let started = kafka::start(

@@ -310,4 +310,5 @@ pub const METERED: &[Step] = &[
     Step::new("other-topic", Own(metered::backlog::beside_other_producers)).every(BROKERS),
     Step::new("shared", Own(metered::backlog::shared)).every(BROKERS),
     Step::new("recent", Own(metered::backlog::recent)).every(BROKERS),
+    Step::new("cached", Own(metered::backlog::cached)).every(BROKERS),
 ];

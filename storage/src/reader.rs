@@ -128,12 +128,15 @@ pub struct Found {
 /// The unused buffers that a pool keeps. Shards share a pool rather than have smaller ones.
 pub const POOL_BYTES: usize = 32 << 20;
 
+/// A mapped segment is closed after at least this long without a read. Its pages count as the broker's resident memory.
+pub const MAPPING_IDLE_MS: u64 = 10_000;
+
 /// What reads of segments may hold.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadLimits {
     /// Open segments.
     pub files: usize,
-    /// Their indexes.
+    /// Their indexes and page tables.
     pub index_bytes: usize,
     /// Unused buffers.
     pub buffer_bytes: usize,
@@ -245,6 +248,12 @@ impl Segments {
         opened.purges += 1;
         let _removed = remove(&mut opened);
         drop(opened);
+    }
+
+    /// Closes idle mapped segments. Call it again after [`MAPPING_IDLE_MS`] if it returns true.
+    pub fn close_idle_mappings(&self, now_ms: u64) -> bool {
+        let (_closed, has_more) = self.lock().cache.sweep(now_ms);
+        has_more
     }
 
     /// Lets go of a removed segment's file, so that its space is free.

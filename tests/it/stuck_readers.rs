@@ -1,13 +1,14 @@
 //! A consumer that does not read, or a file that cannot be read, delays no other client.
 
-use crate::replication::{addresses, replicated, whole};
+use crate::replication::{addresses, append, replicated, whole};
 use bytes::Bytes;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
+use ringlog_storage::disk::{Disk, Open, RealDisk};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::client::Client;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::files::{files, partition_folder};
-use ringlog_tests::requests::{FETCH, KEPT_FROM, batches, fetch, fetched, record};
+use ringlog_tests::requests::{FETCH, KEPT_FROM, Resource, batches, fetch, fetched, record};
 use ringlog_tests::writer::Writer;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -17,6 +18,7 @@ use std::thread;
 use std::time::Duration;
 
 const STORAGE_ERROR: i16 = 56;
+const SPLICED: &str = "ringlog_spliced_bytes_total";
 
 fn large_batch() -> Bytes {
     static BATCH: LazyLock<Bytes> = LazyLock::new(|| record(&vec![7; 600_000]));
@@ -99,6 +101,72 @@ fn a_slow_consumer_does_not_depend_on_the_pages_of_a_file() {
     let results = results(&slow.receive::<FetchRequest>(FETCH, id));
     assert!(results[0].1 && results.iter().all(|(error, _)| *error == 0), "{results:?}");
     assert_eq!(other.produce("t", 0, record(b"x")), (0, 2));
+}
+
+/// Whether the file system of the tests lets a broker splice this file.
+fn can_splice(segment: &Path) -> bool {
+    let disk = RealDisk::new(segment.parent().unwrap());
+    let file = disk.open(segment.file_name().unwrap().to_str().unwrap(), Open::Read).unwrap();
+    file.splice_to(0, 1, &mut *disk.pipe(4096).unwrap()).is_ok()
+}
+
+#[test]
+fn a_slow_consumer_gets_its_records_from_pipes_while_their_segments_are_deleted() {
+    const PARTITIONS: i32 = 30;
+    let data = folder();
+    let broker = with_backlog(data.path(), PARTITIONS);
+    let (mut slow, mut other) = (broker.client(), broker.client());
+    let can_splice = can_splice(&first_segment(&mut other, "t", 0));
+    let id = begin_response(&mut slow, &fetch_all("t", PARTITIONS));
+    assert_eq!(broker.metric(SPLICED) > 0.0, can_splice);
+    assert_eq!(other.delete_topic("t"), 0);
+    eventually("the segments are freed", || {
+        fs::read_dir(data.path().join("topics")).unwrap().count() == 0
+            && broker.metric("ringlog_trash_bytes") == 0.0
+    });
+    let results = results(&slow.receive::<FetchRequest>(FETCH, id));
+    assert!(results[0].1 && results.iter().all(|(error, _)| *error == 0), "{results:?}");
+}
+
+#[test]
+fn a_slow_consumer_gets_its_records_while_their_segments_are_reused() {
+    let data = folder();
+    let start = || Start::new(data.path()).shards(1).set("log.retention.check.interval.ms", 100).ready();
+    let broker = start();
+    let mut client = broker.client();
+    client.create_topic("t", 1, &[("segment.bytes", "2097152"), ("retention.bytes", "8388608")]);
+    (0..9).for_each(|offset| assert_eq!(client.produce("t", 0, large_batch()), (0, offset)));
+    broker.stop();
+    let broker = start();
+    let (mut slow, mut client) = (broker.client(), broker.client());
+    let id = begin_response(&mut slow, &fetch_all("t", 1));
+    let other = record(&vec![9; 600_000]);
+    eventually("the old segments are overwritten", || {
+        assert_eq!(client.produce("t", 0, other.clone()).0, 0);
+        broker.metric("ringlog_segments_reused_total") >= 4.0
+    });
+    assert_eq!(results(&slow.receive::<FetchRequest>(FETCH, id)), [(0, true)]);
+}
+
+#[test]
+fn a_follower_copies_sealed_segments_from_pipes() {
+    let mut cluster = Cluster::start(3);
+    replicated(&mut cluster.client(1), "t", 1);
+    assert_eq!(cluster.client(1).alter(Resource::Topic, "t", &[("segment.bytes", Some("1048576"))]), 0);
+    let leader = whole(&cluster, "t");
+    let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.take(follower).stop();
+    let mut client = cluster.client(leader);
+    (0..8).for_each(|_| _ = append(&mut client, "t", &[7; 600_000]));
+    let can_splice = can_splice(&first_segment(&mut client, "t", 0));
+    [leader, third].into_iter().for_each(|id| cluster.take(id).kill());
+    cluster.start_again(&[leader, third, follower]);
+    whole(&cluster, "t");
+    assert_eq!([leader, third].iter().any(|id| cluster.broker(*id).metric(SPLICED) > 0.0), can_splice);
+    let segment = first_segment(&mut cluster.client(follower), "t", 0);
+    cluster.take(follower).stop();
+    let stored = Bytes::from(fs::read(segment).unwrap()).slice(..large_batch().len());
+    assert!(batches(stored)[0].bytes.ends_with(&large_batch()[100..]));
 }
 
 #[test]

@@ -641,7 +641,7 @@ impl disk::File for Handle {
         Ok(folios.splice(now, position as usize..position as usize + len, pipe))
     }
 
-    fn map(&self, position: u64, len: usize) -> io::Result<Box<dyn AsRef<[u8]>>> {
+    fn map(&self, position: u64, len: usize) -> io::Result<Box<dyn AsRef<[u8]> + '_>> {
         Ok(Box::new(self.disk.state().file(self.node).folios.map(position as usize..position as usize + len)))
     }
 

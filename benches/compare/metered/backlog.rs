@@ -1,4 +1,4 @@
-//! Consumers that are behind: beside producers on a drive with limits, and on recent records on the host's own disk.
+//! Consumers that are behind: beside producers on a drive with limits, and on recent or cached records on the host's own disk.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,8 +7,10 @@ use ringlog_platform::clock::monotonic_ns;
 
 use super::{BATCHES_OF_16_KIB, PARTITIONS, durations, load_at, print_state, single, topic};
 use crate::generator::{Topic, number, without_errors};
-use crate::process::seconds_since;
+use crate::process::{cpu_during, seconds_since};
+use crate::results::median;
 use crate::run::Turn;
+use crate::scale::SEGMENT_BYTES_MIN;
 use crate::server::Server;
 use crate::timeline::{self, Recording, timing};
 use crate::{Outcome, disk};
@@ -23,6 +25,12 @@ const SHORT_FILL_SECONDS: f64 = 6.0;
 const READERS: usize = 4;
 const RECENT_PARTITIONS: i32 = 16;
 const RECENT_BYTES: f64 = 2e9;
+const CACHED_BYTES: f64 = 1.5e9;
+/// The share of a cached backlog that is in sealed segments.
+const SEALED_SHARE: f64 = 0.97;
+/// The first of these passes loads the page cache. The others are for Kafka's JVM.
+const UNMEASURED_PASSES: usize = 6;
+const CACHED_PASSES: usize = 5;
 
 /// Saturates the drive for this long, and returns the topic's name.
 fn fill(server: &Server, partitions: i32, seconds: f64) -> Outcome<String> {
@@ -139,5 +147,35 @@ pub fn recent(turn: &mut Turn) -> Outcome<()> {
         timeline::merge(intervals.iter().filter(|interval| interval.span.start >= filled_s))?;
     turn.record_own("producer_p99_ms", timeline::quantile_ms(&beside_readers, 0.99));
     turn.record_own("4_readers_without_producer_mb_per_s", consume(&topic, READERS)?.1);
+    Ok(())
+}
+
+/// Consumers read sealed segments that are only in the page cache, on the host's own disk.
+pub fn cached(turn: &mut Turn) -> Outcome<()> {
+    let (dir, scale) = (tempfile::tempdir_in(turn.setup.data_dir())?, &turn.setup.scale);
+    let mut server = Server::start_on_drives(turn.setup, turn.peer, 1, vec![dir.path().to_owned()])?;
+    let bytes = CACHED_BYTES * scale.timed(1.0).min(1.0);
+    let segment_bytes = SEGMENT_BYTES_MIN.max((SEALED_SHARE * bytes / f64::from(PARTITIONS)) as u64);
+    let topic = Topic::new(&server, "cached");
+    topic.create(PARTITIONS, &[&format!("segment.bytes={segment_bytes}")])?;
+    topic.fill(PARTITIONS, bytes)?;
+    let name = topic.name;
+    if !turn.peer.is_kafka() {
+        server.restart_killed()?;
+    }
+    server.settle()?;
+    let topic = Topic::existing(&server, &name);
+    let (unmeasured, passes) = if scale.is_full { (UNMEASURED_PASSES, CACHED_PASSES) } else { (1, 1) };
+    (0..unmeasured).try_for_each(|_| consume(&topic, 1).map(drop))?;
+    for (name, readers) in [("1_reader", 1), ("3_readers", 3)] {
+        let pass = |_| cpu_during(&server.pids, || consume(&topic, readers));
+        let passes = (0..passes).map(pass).collect::<Outcome<Vec<_>>>()?;
+        let costs = passes.iter().map(|(cpu_s, (bytes, _))| cpu_s * 1e9 / bytes / readers as f64);
+        turn.record_own(&format!("{name}_cpu_s_per_gb"), median(costs.collect()));
+        turn.record_own(
+            &format!("{name}_mb_per_s"),
+            median(passes.iter().map(|(_, (_, rate))| *rate).collect()),
+        );
+    }
     Ok(())
 }

@@ -78,7 +78,13 @@ impl Store {
 pub fn backup(turn: &mut Turn) -> Outcome<()> {
     let (setup, server) = (turn.setup, Server::start(turn.setup, turn.peer, UNCACHED)?);
     let [large, small] = write_topics(turn, &server)?;
-    let evict = || server.await_idle().map(|()| disk::evict(&disk::segments(&server.dir)));
+    let evict = || {
+        // Mapped pages would stay in the cache.
+        let maps = format!("/proc/{}/maps", server.pids[0]);
+        let is_unmapped = || Ok(server.is_smoke_test || !fs::read_to_string(&maps)?.contains(".log"));
+        crate::process::wait_until("no segment is mapped", is_unmapped)?;
+        server.await_idle().map(|()| disk::evict(&disk::segments(&server.dir)))
+    };
     for round in 1..=setup.args.rounds {
         turn.round = round;
         evict()?;

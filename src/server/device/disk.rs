@@ -270,7 +270,7 @@ impl File for ScheduledFile {
         self.reads.run(|| self.inner.splice_to(position, len, pipe))
     }
 
-    fn map(&self, position: u64, len: usize) -> io::Result<Box<dyn AsRef<[u8]>>> {
+    fn map(&self, position: u64, len: usize) -> io::Result<Box<dyn AsRef<[u8]> + '_>> {
         self.inner.map(position, len)
     }
 }

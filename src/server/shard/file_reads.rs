@@ -17,7 +17,7 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::background::Class;
 use ringlog_storage::disk::{Disk, is_damage};
 use ringlog_storage::read_plan::ColdRead;
-use ringlog_storage::reader::{FileRecords, ReadAhead, Reading, Segments};
+use ringlog_storage::reader::{FileRecords, MAPPING_IDLE_MS, ReadAhead, Reading, Segments};
 use ringlog_storage::store::VolumeIx;
 use ringlog_storage::transactions::AbortedLookup;
 use std::cell::Cell;
@@ -67,6 +67,8 @@ struct VolumeReads {
     /// Reads of records that run or wait for a permit.
     in_progress: Cell<usize>,
     reads_ahead: Cell<usize>,
+    /// Piped reads since [`close_idle_mappings`] last looked. It runs while there are any.
+    piped_reads: Cell<u64>,
 }
 
 impl FileReads {
@@ -76,6 +78,7 @@ impl FileReads {
             readers: [COLD_READS_MAX; 2].map(Semaphore::new),
             in_progress: Cell::new(0),
             reads_ahead: Cell::new(0),
+            piped_reads: Cell::new(0),
         };
         FileReads {
             volumes: (0..volumes).map(volume).collect(),
@@ -180,6 +183,9 @@ pub(super) async fn read(
                 drop(in_progress);
                 if let Ok((FileRecords::Piped(records), _)) = &result {
                     shard.counters().spliced_bytes.add(records.bytes() as u64);
+                    if reads.piped_reads.replace(reads.piped_reads.get() + 1) == 0 {
+                        begin_later(close_idle_mappings(Rc::clone(shard), volume));
+                    }
                 }
                 ahead.into_iter().for_each(|ahead| read_ahead(shard, volume, reader, ahead));
                 return Some(result);
@@ -187,6 +193,20 @@ pub(super) async fn read(
         }
     }
     None
+}
+
+/// Runs until the directory has no mapped segment.
+async fn close_idle_mappings(shard: Rc<Shard>, volume: VolumeIx) {
+    let piped_reads = &shard.file_reads.of(volume).piped_reads;
+    while piped_reads.get() > 0 {
+        shard.timers.sleep(MAPPING_IDLE_MS).await;
+        let (seen, now_ms) = (piped_reads.get(), shard.timing.now_ms());
+        if !on_thread(&shard, volume, Lane::General, move |segments, _| segments.close_idle_mappings(now_ms))
+            .await
+        {
+            piped_reads.update(|count| count - seen);
+        }
+    }
 }
 
 /// Whether producers' latency comes before the readers' use of the cores.

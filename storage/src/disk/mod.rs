@@ -128,7 +128,7 @@ pub trait File: Send + Sync {
     /// # Errors
     /// What the disk says. A failed sync leaves the state on disk unknown: it is fatal, never retried.
     fn sync(&self) -> io::Result<()>;
-    /// Drops the file's clean, unmapped pages from the page cache. This is only a hint.
+    /// Drops the file's clean pages from the page cache, unless others use them. This is only a hint.
     fn drop_cache(&self) {}
     /// Makes reads through the page cache fetch only their own range from the drive.
     fn disable_read_ahead(&self) {}
@@ -150,11 +150,11 @@ pub trait File: Send + Sync {
     fn splice_to(&self, _position: u64, _len: usize, _pipe: &mut dyn Pipe) -> io::Result<usize> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Maps a range that pipes hold. The caller drops the mapping before the pipes and the file.
+    /// A range of the file's mapping. Pipes must hold it for as long as it is used.
     ///
     /// # Errors
-    /// If the process is at the kernel's limit on mappings.
-    fn map(&self, _position: u64, _len: usize) -> io::Result<Box<dyn AsRef<[u8]>>> {
+    /// If the range has not been spliced.
+    fn map(&self, _position: u64, _len: usize) -> io::Result<Box<dyn AsRef<[u8]> + '_>> {
         Err(io::ErrorKind::Unsupported.into())
     }
 }

@@ -84,7 +84,8 @@ pub fn open_direct(options: &mut OpenOptions, flags: i32, path: &Path) -> io::Re
 struct RealFile {
     file: fs::File,
     direct: bool,
-    is_spliceable: OnceLock<bool>,
+    /// Made for the first splice. `None` if the file must not be spliced.
+    mapping: OnceLock<Option<Mapping>>,
 }
 
 impl RealFile {
@@ -94,6 +95,10 @@ impl RealFile {
         unsafe {
             libc::posix_fadvise(self.file.as_raw_fd(), position.cast_signed(), len.cast_signed(), advice)
         };
+    }
+
+    fn mapping(&self) -> Option<&Mapping> {
+        self.mapping.get()?.as_ref()
     }
 
     fn check_alignment(&self, position: u64, bytes: &[u8]) {
@@ -199,6 +204,7 @@ impl File for RealFile {
     }
 
     fn drop_cache(&self) {
+        self.mapping().into_iter().for_each(Mapping::release);
         self.advise(0, 0, libc::POSIX_FADV_DONTNEED);
     }
 
@@ -210,14 +216,20 @@ impl File for RealFile {
     fn cached_bytes(&self, position: u64, len: u64) -> u64 {
         let (page, start) = (page_bytes(), page_floor(position, page_bytes()));
         let mapped = (position + len - start) as usize;
-        let Ok(map) = memmap2::MmapOptions::new().offset(start).len(mapped).map_raw_read_only(&self.file)
-        else {
-            return 0;
+        let temporary;
+        let address = match self.mapping().filter(|mapping| start as usize + mapped <= mapping.0.len()) {
+            Some(mapping) => mapping.0.as_ptr().wrapping_add(start as usize),
+            None => {
+                temporary =
+                    memmap2::MmapOptions::new().offset(start).len(mapped).map_raw_read_only(&self.file);
+                let Ok(temporary) = &temporary else { return 0 };
+                temporary.as_ptr()
+            }
         };
         let mut pages = vec![0_u8; mapped.div_ceil(page as usize)];
-        // SAFETY: the range is that of a live mapping, and `pages` has a byte for each of its pages. The kernel does not
+        // SAFETY: the range is within a live mapping, and `pages` has a byte for each of its pages. The kernel does not
         // touch the mapped memory.
-        if unsafe { libc::mincore(map.as_ptr().cast_mut().cast(), mapped, pages.as_mut_ptr()) } != 0 {
+        if unsafe { libc::mincore(address.cast_mut().cast(), mapped, pages.as_mut_ptr()) } != 0 {
             return 0;
         }
         let cached = pages.iter().take_while(|state| **state & 1 == 1).count() as u64;
@@ -235,15 +247,14 @@ impl File for RealFile {
     }
 
     fn splice_to(&self, position: u64, len: usize, pipe: &mut dyn Pipe) -> io::Result<usize> {
-        if !*self.is_spliceable.get_or_init(|| splice::is_spliceable(&self.file)) {
-            return Err(io::ErrorKind::Unsupported.into());
-        }
+        let map = || splice::is_spliceable(&self.file).then(|| Mapping::new(&self.file).ok()).flatten();
+        self.mapping.get_or_init(map).as_ref().ok_or(io::ErrorKind::Unsupported)?;
         let pipe: &mut KernelPipe = (pipe as &mut dyn Any).downcast_mut().expect("a pipe of this disk");
         pipe.fill(&self.file, position, len)
     }
 
-    fn map(&self, position: u64, len: usize) -> io::Result<Box<dyn AsRef<[u8]>>> {
-        Ok(Box::new(Mapping::new(&self.file, position, len)?))
+    fn map(&self, position: u64, len: usize) -> io::Result<Box<dyn AsRef<[u8]> + '_>> {
+        Ok(Box::new(self.mapping().ok_or(io::ErrorKind::Unsupported)?.view(position as usize, len)?))
     }
 }
 
@@ -273,7 +284,7 @@ impl Disk for RealDisk {
             // An older version may have created the file. Only its owner can change the mode, so a failure is ignored.
             let _ = file.set_permissions(fs::Permissions::from_mode(0o600));
         }
-        Ok(Arc::new(RealFile { file, direct, is_spliceable: OnceLock::new() }))
+        Ok(Arc::new(RealFile { file, direct, mapping: OnceLock::new() }))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<Entry>> {

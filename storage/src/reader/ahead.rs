@@ -5,11 +5,12 @@
 use super::segment::Segment;
 use crate::disk::BLOCK;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// A part of a segment that a reader is about to want, and that is not in the page cache.
 pub struct ReadAhead {
-    segment: Arc<Segment>,
+    /// A shard may drop this value, and must not be the one that unmaps the segment.
+    segment: Weak<Segment>,
     range: Range<u64>,
 }
 
@@ -21,11 +22,13 @@ impl ReadAhead {
         let is_sequential =
             || returned.start.checked_sub(BLOCK as u64).is_none_or(|before| file.cached_bytes(before, 1) > 0);
         (start < next_end && is_sequential())
-            .then(|| ReadAhead { segment: Arc::clone(segment), range: start..next_end })
+            .then(|| ReadAhead { segment: Arc::downgrade(segment), range: start..next_end })
     }
 
     /// Blocks until the range is cached. An error is left to the read that meets it.
     pub fn run(self) {
-        let _ = self.segment.file.load(self.range.start, self.range.end - self.range.start);
+        if let Some(segment) = self.segment.upgrade() {
+            let _ = segment.file.load(self.range.start, self.range.end - self.range.start);
+        }
     }
 }

@@ -2,10 +2,11 @@
 //!
 //! Methods return the segments that they remove, so that the caller can close them outside its lock.
 
-use super::ReadLimits;
 use super::segment::Segment;
+use super::{MAPPING_IDLE_MS, ReadLimits};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// The path, and whether the file is open for direct I/O. A segment can be open both ways.
 pub(super) type Key = (String, bool);
@@ -23,6 +24,14 @@ pub(super) struct Cache {
     by_use: BTreeMap<u64, Key>,
     clock: u64,
     index_bytes: usize,
+    /// The time of the last sweep, and the clock then.
+    swept: (u64, u64),
+}
+
+impl Entry {
+    fn is_mapped(&self) -> bool {
+        self.segment.mapped_bytes.load(Ordering::Relaxed) > 0
+    }
 }
 
 impl Cache {
@@ -58,6 +67,20 @@ impl Cache {
         self.by_use.remove(&entry.last_used);
         self.index_bytes -= entry.index_bytes;
         Some(entry.segment)
+    }
+
+    /// Removes the mapped segments that were not used since the last sweep, unless that was recent. Also returns whether
+    /// mapped ones remain.
+    pub fn sweep(&mut self, now_ms: u64) -> (Vec<Arc<Segment>>, bool) {
+        if now_ms < self.swept.0 + MAPPING_IDLE_MS {
+            return (Vec::new(), true);
+        }
+        let (_, idle_clock) = std::mem::replace(&mut self.swept, (now_ms, self.clock));
+        let idle =
+            self.entries.iter().filter(|(_, entry)| entry.is_mapped() && entry.last_used <= idle_clock);
+        let keys: Vec<Key> = idle.map(|(key, _)| key.clone()).collect();
+        let removed = keys.iter().filter_map(|key| self.remove(key)).collect();
+        (removed, self.entries.values().any(Entry::is_mapped))
     }
 
     pub fn remove_below(&mut self, dir: &str) -> Vec<Arc<Segment>> {

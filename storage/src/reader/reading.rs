@@ -165,6 +165,7 @@ impl Reading {
         }
         let mapping = segment.file.map(from.position, (window.range.end - from.position) as usize).ok()?;
         let bytes = (*mapping).as_ref();
+        segment.mapped_bytes.fetch_add(bytes.len(), Ordering::Relaxed);
         let cut = Cut::of(bytes, from.offset..self.read.end, &self.wanted, &self.read.epochs);
         let Ok(Cut::Batches { start, end, end_offset }) = cut else { return None };
         segment.batch_bytes.store(peek(&bytes[start..end]).ok()?.size, Ordering::Relaxed);

@@ -4,7 +4,7 @@ use super::length::{WRONG_LENGTH, is_length_right};
 use super::reading::Window;
 use crate::batch::{BatchInfo, HEADER_BYTES, peek};
 use crate::buffers::{Buffer, Buffers};
-use crate::disk::{Disk, File, Open, is_damage, read_file};
+use crate::disk::{BLOCK, Disk, File, Open, is_damage, read_file};
 use crate::index::{Place, SCAN_INTERVAL_BYTES, SegmentIndex};
 use crate::read_plan::ColdRead;
 use crate::reader::Searcher;
@@ -31,6 +31,8 @@ pub(super) struct Segment {
     is_sealed: bool,
     /// The size of the batch with which the last read began. Before the first read, any size is possible.
     pub batch_bytes: AtomicUsize,
+    /// The bytes that were read through its mapping.
+    pub mapped_bytes: AtomicUsize,
     /// For scans of headers. Records go into the buffers of the shard that reads them.
     buffers: Buffers,
 }
@@ -52,6 +54,7 @@ impl Segment {
             indexed: Segment::indexed_for(read),
             is_sealed: read.sealed,
             batch_bytes: AtomicUsize::new(usize::MAX),
+            mapped_bytes: AtomicUsize::new(0),
             buffers: buffers.clone(),
         };
         segment.index = segment.stored(disk, read);
@@ -76,8 +79,12 @@ impl Segment {
         self.with_index_to(i64::MAX, query)
     }
 
+    /// With the page tables of its mapping.
     pub fn index_bytes(&self) -> usize {
-        self.index.encoded_bytes() + self.extended_bytes.load(Ordering::Relaxed)
+        let mapped_pages = self.mapped_bytes.load(Ordering::Relaxed).min(self.indexed as usize) / BLOCK;
+        self.index.encoded_bytes()
+            + self.extended_bytes.load(Ordering::Relaxed)
+            + mapped_pages * size_of::<u64>()
     }
 
     fn covers(&self, index: &SegmentIndex, offset: i64) -> bool {

@@ -6,7 +6,7 @@ use crate::chunk::AlignedBuffer;
 use crate::compression::Codec;
 use crate::disk::{BLOCK, Disk, Open, RealDisk, block_ceil, truncation_step};
 use crate::read_plan::{ColdRead, SegmentLocation};
-use crate::reader::{FileRecords, ReadLimits, Reading, Segments};
+use crate::reader::{FileRecords, MAPPING_IDLE_MS, ReadLimits, Reading, Segments};
 use crate::store::VolumeIx;
 use std::io::{self, Read};
 use std::os::fd::AsFd;
@@ -111,6 +111,19 @@ fn records_are_copied_without_enough_pipes_or_on_another_file_system() {
     drop(first);
     assert_eq!(fixture.piped(0, 60_000).is_some(), fixture.can_splice());
     assert!(Fixture::within("/dev/shm", 4).piped(0, 60_000).is_none());
+}
+
+#[test]
+fn a_mapped_segment_is_closed_once_it_is_idle() {
+    let fixture = Fixture::new(4);
+    let is_open_after = |periods: u64, is_read: bool| {
+        drop(is_read.then(|| fixture.piped(0, 60_000)));
+        let has_more = fixture.segments.close_idle_mappings(periods * MAPPING_IDLE_MS);
+        (has_more, !fixture.disk.is_exclusive("0.log").unwrap())
+    };
+    let mapped = (fixture.can_splice(), true);
+    assert_eq!([is_open_after(1, true), is_open_after(2, true)], [mapped; 2]);
+    assert_eq!(is_open_after(3, false), (false, !fixture.can_splice()));
 }
 
 #[test]
