@@ -10,6 +10,7 @@ use crate::runtime::blocking::Lane;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::semaphore::{Permit, Semaphore};
 use crate::runtime::task::begin_later;
+use crate::transport::Piped;
 use futures_lite::FutureExt;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::data_plane::replica::{Consumer, PartitionRead};
@@ -17,12 +18,13 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::background::Class;
 use ringlog_storage::disk::{Disk, is_damage};
 use ringlog_storage::read_plan::ColdRead;
-use ringlog_storage::reader::{FileRecords, MAPPING_IDLE_MS, ReadAhead, Reading, Segments};
+use ringlog_storage::reader::{FileRecords, MAPPING_IDLE_MS, PipedRecords, ReadAhead, Reading, Segments};
 use ringlog_storage::store::VolumeIx;
 use ringlog_storage::transactions::AbortedLookup;
 use std::cell::Cell;
 use std::io;
 use std::ops::ControlFlow;
+use std::os::fd::BorrowedFd;
 use std::rc::Rc;
 
 /// The most reads of segment files that a shard runs at a time in one directory for consumers. Followers have as many,
@@ -49,6 +51,16 @@ impl Reader {
             Reader::Consumer => Class::Read,
             Reader::Follower => Class::Copy,
         }
+    }
+}
+
+impl Piped for PipedRecords {
+    fn remaining(&self) -> usize {
+        self.unsent_bytes()
+    }
+
+    fn send_to(&mut self, socket: BorrowedFd<'_>, bytes_max: usize) -> io::Result<usize> {
+        self.send(bytes_max, |pipe, len| pipe.send(socket, len))
     }
 }
 

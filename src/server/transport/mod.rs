@@ -24,12 +24,11 @@ use crate::runtime::fd::{self, PollableFd};
 use crate::runtime::watchdog::Pulse;
 use crate::tls::Stream;
 use ringlog_net::outgoing::Outgoing;
-use ringlog_storage::reader::PipedRecords;
 use rustix::buffer::spare_capacity;
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 
 /// After a read of fewer bytes than this that did not fill its buffer, the socket is most likely still empty when they are
 /// handled. The reader then polls the socket instead of trying another read.
@@ -44,6 +43,13 @@ pub(crate) enum IoError {
     Closed,
     /// The connection is broken.
     Failed(io::Error),
+}
+
+/// Bytes that move themselves to a socket, without a copy.
+pub(crate) trait Piped {
+    fn remaining(&self) -> usize;
+    /// Sends at most `bytes_max` of the remaining bytes without waiting, and returns their number.
+    fn send_to(&mut self, socket: BorrowedFd<'_>, bytes_max: usize) -> io::Result<usize>;
 }
 
 /// A connected, non-blocking byte stream on the current executor.
@@ -160,9 +166,9 @@ impl Transport {
     }
 
     /// Sends the next bytes of `records`, at most `bytes_max`.
-    pub(crate) fn write_piped(&self, records: &mut PipedRecords, bytes_max: usize) -> Result<usize, IoError> {
+    pub(crate) fn write_piped(&self, records: &mut dyn Piped, bytes_max: usize) -> Result<usize, IoError> {
         assert!(!self.is_tls(), "pipes would bypass the encryption");
-        transfer(|| records.send(bytes_max, |pipe, len| pipe.send(self.socket().as_fd(), len)))
+        transfer(|| records.send_to(self.socket().as_fd(), bytes_max))
     }
 
     /// Writes and removes a prefix of `queue`, which must not be empty.

@@ -1,13 +1,12 @@
 //! A transport with a send queue, for connections between brokers: senders never wait, and one task writes.
 
 use super::Detached;
-use super::{IoError, Transport};
+use super::{IoError, Piped, Transport};
 use crate::runtime::signal::Signal;
 use crate::runtime::task;
 use crate::runtime::watchdog::Pulse;
 use bytes::Bytes;
 use ringlog_net::outgoing::Outgoing;
-use ringlog_storage::reader::PipedRecords;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -25,7 +24,7 @@ enum State {
 pub(crate) struct QueuedTransport {
     transport: Transport,
     /// Piped records, each with the bytes before it. They precede `queue`.
-    piped: RefCell<VecDeque<(Outgoing, PipedRecords)>>,
+    piped: RefCell<VecDeque<(Outgoing, Box<dyn Piped>)>>,
     queue: RefCell<Outgoing>,
     state: Cell<State>,
     /// Wakes the write loop when the queue or the state changes.
@@ -58,7 +57,7 @@ impl QueuedTransport {
     }
 
     /// The same for records in pipes.
-    pub(crate) fn send_piped(&self, records: PipedRecords) {
+    pub(crate) fn send_piped(&self, records: Box<dyn Piped>) {
         if self.is_open() {
             self.piped.borrow_mut().push_back((self.queue.take(), records));
             self.changed.set();
@@ -68,7 +67,7 @@ impl QueuedTransport {
     /// Bytes that are queued and not yet written.
     pub(crate) fn queued_bytes(&self) -> usize {
         let piped = self.piped.borrow();
-        let sizes = piped.iter().map(|(before, records)| before.bytes() + records.unsent_bytes());
+        let sizes = piped.iter().map(|(before, records)| before.bytes() + records.remaining());
         self.queue.borrow().bytes() + sizes.sum::<usize>()
     }
 
@@ -77,9 +76,9 @@ impl QueuedTransport {
         let written = match piped.front_mut() {
             None => return self.transport.write_queue(&mut self.queue.borrow_mut()),
             Some((before, _)) if before.bytes() > 0 => self.transport.write_queue(before),
-            Some((_, records)) => self.transport.write_piped(records, usize::MAX),
+            Some((_, records)) => self.transport.write_piped(&mut **records, usize::MAX),
         };
-        piped.pop_front_if(|(_, records)| records.unsent_bytes() == 0);
+        piped.pop_front_if(|(_, records)| records.remaining() == 0);
         written
     }
 

@@ -53,6 +53,8 @@ impl Process<'_> {
             ..LogSettings::default()
         };
         let ix = self.host.store.volume_mut(volume).open(model.key, settings);
+        model.resumed_segment =
+            self.host.store.segments(ix).last().filter(|it| it.bytes > 0).map(|it| it.base);
         let policy = ReusePolicy {
             retention_ms: None,
             retention_bytes: Some(1),

@@ -5,6 +5,7 @@ use crate::rng::Rng;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, records_of, stored};
 use ringlog_storage::compression::Codec;
+use ringlog_storage::index::SegmentIndex;
 use ringlog_storage::layout::{SegmentId, partition_dir};
 use ringlog_storage::read_plan::ReadPlan;
 use ringlog_storage::store::{PartitionIx, VolumeIx};
@@ -34,12 +35,23 @@ pub struct Model {
     pub start: i64,
     /// The leader epoch. As in a cluster, it changes before an offset gets another record: readers detect a stale page by it.
     pub epoch: i32,
+    /// The segment that was active when the log was opened. Its index can be written after a move has copied it.
+    pub resumed_segment: Option<i64>,
 }
 
 impl Model {
     pub fn new(kind: Kind) -> Model {
         let key = PartitionKey { topic: Uuid::from_u128(1), partition: kind as i32 };
-        Model { key, kind, home: None, values: Vec::new(), acknowledged: 0, start: 0, epoch: 0 }
+        Model {
+            key,
+            kind,
+            home: None,
+            values: Vec::new(),
+            acknowledged: 0,
+            start: 0,
+            epoch: 0,
+            resumed_segment: None,
+        }
     }
 
     /// Appends one record, unless the log must wait. A transaction is aborted at once.
@@ -92,7 +104,12 @@ impl Model {
                 if path.ends_with(".log") {
                     copies.iter_mut().flatten().for_each(|bytes| bytes.truncate(segment.bytes as usize));
                 }
-                assert!(copies[0] == copies[1], "{path}: the copies differ");
+                let is_late_index = path.ends_with(".idx")
+                    && self.resumed_segment == Some(segment.base)
+                    && !copies[1].as_ref().is_some_and(|bytes| {
+                        SegmentIndex::decode(bytes, segment.base, segment.bytes).is_ok()
+                    });
+                assert!(copies[0] == copies[1] || is_late_index, "{path}: the copies differ");
                 unexpected.remove(&path);
             }
         }

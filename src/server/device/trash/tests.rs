@@ -181,6 +181,7 @@ fn a_replaced_file_is_freed_in_steps_unless_the_rename_did_not_happen() {
         assert!(is_intact(&fs::read(&segment).unwrap()));
     }
     fs::write(root.path().join("new"), "new").unwrap();
+    fixture.disk.open(SEGMENT, Open::Read).unwrap().drop_cache();
     fixture.disk.rename("new", SEGMENT).unwrap();
     assert!(fixture.drain() >= 3);
     assert_eq!(fs::read(segment).unwrap(), b"new");

@@ -151,7 +151,7 @@ fn write(
         let bytes_max = write_bytes_max(shard);
         return conn
             .transport
-            .write_piped(records, bytes_max)
+            .write_piped(&mut **records, bytes_max)
             .inspect(|_| *must_yield = bytes_max < usize::MAX);
     }
     let mut slices = [IoSlice::new(&[]); WRITE_SLICES_MAX];

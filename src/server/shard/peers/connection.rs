@@ -49,7 +49,7 @@ impl Connection {
     pub fn push_records(&self, records: FileRecords) {
         match records {
             FileRecords::Copied(records) => self.link.send([Bytes::from_owner(records)]),
-            FileRecords::Piped(records) => self.link.send_piped(*records),
+            FileRecords::Piped(records) => self.link.send_piped(records),
         }
     }
 
