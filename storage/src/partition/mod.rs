@@ -223,7 +223,7 @@ impl PartitionLog {
                 exists: has_files,
                 is_durable: has_files,
                 has_new_files: false,
-                spares: SpareFiles::default(),
+                spares: SpareFiles::resuming(at),
             },
             damage: Damage::default(),
             deleted: None,

@@ -60,26 +60,42 @@ pub(crate) struct SpareFiles {
     files: VecDeque<SpareFile>,
     /// When the active segment got its first batch.
     begun_ms: Option<u64>,
+    /// The same by the wall clock, if that was before the log was opened.
+    resumed_wall_ms: Option<i64>,
     /// Moving average of the time that a segment takes to fill.
     fill_ms: Option<u64>,
 }
 
 impl SpareFiles {
+    /// A log that was busy before a restart reuses segments from its first roll. Otherwise a whole generation of them would
+    /// be freed at once, and the discards would stall commits.
+    pub fn resuming(active: &SegmentState) -> SpareFiles {
+        SpareFiles {
+            resumed_wall_ms: (active.bytes > 0).then_some(active.created_ms),
+            ..SpareFiles::default()
+        }
+    }
+
     /// An operator who changes retention expects to get the space back.
     pub fn set_policy(&mut self, policy: Option<ReusePolicy>) {
-        if std::mem::replace(&mut self.policy, policy) != policy {
+        let previous = std::mem::replace(&mut self.policy, policy);
+        if previous != policy && (previous.is_some() || self.begun_ms.is_some()) {
             self.suspend();
         }
     }
 
     /// The partition does not count as busy until it has filled another whole segment.
     pub fn suspend(&mut self) {
-        (self.begun_ms, self.fill_ms) = (None, None);
+        (self.begun_ms, self.resumed_wall_ms, self.fill_ms) = (None, None, None);
     }
 
-    pub fn on_first_batch(&mut self, now_ms: u64) {
-        if let Some(begun_ms) = self.begun_ms.replace(now_ms) {
-            let last_ms = (now_ms - begun_ms).clamp(1, LINGER_MS_MAX);
+    pub fn on_first_batch(&mut self, now_ms: u64, wall_ms: i64) {
+        let resumed_age_ms =
+            self.resumed_wall_ms.take().and_then(|ms| u64::try_from(wall_ms.saturating_sub(ms)).ok());
+        if let Some(age_ms) =
+            self.begun_ms.replace(now_ms).map(|begun_ms| now_ms - begun_ms).or(resumed_age_ms)
+        {
+            let last_ms = age_ms.clamp(1, LINGER_MS_MAX);
             self.fill_ms = Some(self.fill_ms.map_or(last_ms, |average_ms| average_ms.midpoint(last_ms)));
         }
     }
@@ -181,7 +197,7 @@ mod tests {
                 }
             }
             while spares.take_unwanted(now_ms).is_some() {}
-            spares.on_first_batch(now_ms);
+            spares.on_first_batch(now_ms, 0);
             misses += u64::from(spares.take_ready().is_none() && now_ms > 3_600_000);
         }
         misses
@@ -200,11 +216,11 @@ mod tests {
     #[test]
     fn spare_files_are_bounded_in_number_and_age() {
         let mut spares = spares(1_000);
-        spares.on_first_batch(0);
-        spares.on_first_batch(500);
+        spares.on_first_batch(0, 0);
+        spares.on_first_batch(500, 0);
         (0..100).for_each(|base| spares.offer(&segment(base), 0, 500));
         assert_eq!(spares.files.len(), 6);
-        (1_000..=LINGER_MS_MAX).step_by(500).for_each(|now_ms| spares.on_first_batch(now_ms));
+        (1_000..=LINGER_MS_MAX).step_by(500).for_each(|now_ms| spares.on_first_batch(now_ms, 0));
         assert!(spares.take_unwanted(LINGER_MS_MAX + 500).is_none());
         assert!(spares.take_unwanted(LINGER_MS_MAX + 501).is_some());
     }

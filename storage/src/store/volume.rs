@@ -169,7 +169,7 @@ impl<B: CommitBuffer> Volume<B> {
             log.roll(&mut self.sink(ix));
         }
         if log.active.bytes == 0 {
-            log.directory.spares.on_first_batch(shard.now_ms);
+            log.directory.spares.on_first_batch(shard.now_ms, wall_ms);
         }
         let route = self.route(ix, log, &batch.info, may_gather);
         let is_direct = route == Route::Direct;

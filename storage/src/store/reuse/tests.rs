@@ -146,6 +146,20 @@ fn a_start_removes_spare_files_and_stale_batches() {
 }
 
 #[test]
+fn a_log_that_was_busy_keeps_the_first_segment_that_expires_after_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(directory.path());
+    drop(log_from(&disk, 4, StartCause::Retention));
+    let mut life = Life::start(&disk);
+    let ix = open(&mut life);
+    append(&mut life, ix, 1);
+    assert_eq!(spare_files(&disk), 0);
+    life.store.advance_start_for(ix, 8, StartCause::Retention);
+    life.settle();
+    assert_eq!(spare_files(&disk), 1);
+}
+
+#[test]
 fn the_index_of_a_reused_segment_is_rebuilt_from_its_own_batches() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
