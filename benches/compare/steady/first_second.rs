@@ -1,7 +1,7 @@
 //! The worst p99 of any ten seconds against the steady p99: from a broker's first second, and after a burst, a change of
 //! the load's shape and a restart. Nothing is warmed up.
 
-use std::fs::OpenOptions;
+use std::fs::{self, OpenOptions};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +16,7 @@ use crate::Outcome;
 use crate::generator::Topic;
 use crate::peers::Peer;
 use crate::run::Turn;
+use crate::scale::Scale;
 use crate::server::{Layout, Server};
 use crate::timeline::{Interval, Recording, merge, print_p99, quantile_ms, timing};
 
@@ -28,8 +29,10 @@ const WINDOW: usize = 10;
 const START_SECONDS: f64 = 50.0;
 /// The length of each further phase.
 const PHASE_SECONDS: f64 = 20.0;
-/// A guest reports a killed process's memory to its hypervisor after 2 s, which can stall the disk for every program.
+/// Longer than the time between two of a guest's reports of free pages.
 const DOWN_SECONDS: f64 = 3.0;
+/// The kernel reports all free pages in this many steps.
+const REPORTS_MAX: usize = 16;
 const BURST_SECONDS: f64 = 5.0;
 const BURST_FACTOR: f64 = 4.0;
 const LARGE_WRITE_BYTES: usize = 1 << 20;
@@ -62,6 +65,7 @@ fn measure(turn: &mut Turn, layout: Layout, replicas: f64) -> Outcome<()> {
         }
         Ok(intervals)
     };
+    await_page_reports(&setup.scale)?;
     let mut server = Server::start(setup, turn.peer, layout)?;
     let topic = Topic::new(&server, "first");
     if turn.peer == Peer::Bare {
@@ -93,10 +97,26 @@ fn measure(turn: &mut Turn, layout: Layout, replicas: f64) -> Outcome<()> {
     );
     let name = topic.name;
     server.kill()?;
-    thread::sleep(Duration::from_secs_f64(setup.scale.timed(DOWN_SECONDS)));
+    await_page_reports(&setup.scale)?;
     server.restart_killed()?;
     let restarted = run(&Topic::existing(&server, &name), "after a restart", SHAPE, PHASE_SECONDS)?;
     turn.record_own("restart_p99_ms", worst_p99_ms(&restarted)?);
+    Ok(())
+}
+
+/// A guest reports a killed process's memory to its hypervisor in steps, each of which can stall the disk for every program.
+fn await_page_reports(scale: &Scale) -> Outcome<()> {
+    let interrupts = || -> Outcome<Vec<String>> {
+        let all = fs::read_to_string("/proc/interrupts")?;
+        Ok(all.lines().filter(|line| line.contains("reporting")).map(str::to_owned).collect())
+    };
+    for _ in 0..REPORTS_MAX {
+        let before = interrupts()?;
+        thread::sleep(Duration::from_secs_f64(scale.timed(DOWN_SECONDS)));
+        if interrupts()? == before {
+            break;
+        }
+    }
     Ok(())
 }
 
