@@ -28,8 +28,8 @@ const RECENT_BYTES: f64 = 2e9;
 const CACHED_BYTES: f64 = 1.5e9;
 /// The share of a cached backlog that is in sealed segments.
 const SEALED_SHARE: f64 = 0.97;
-/// The first of these passes loads the page cache. The others are for Kafka's JVM.
-const UNMEASURED_PASSES: usize = 6;
+/// Kafka's unmeasured passes. Ringlog has one, which loads the page cache.
+const JVM_PASSES: usize = 6;
 const CACHED_PASSES: usize = 5;
 
 /// Saturates the drive for this long, and returns the topic's name.
@@ -159,16 +159,28 @@ pub fn cached(turn: &mut Turn) -> Outcome<()> {
     let topic = Topic::new(&server, "cached");
     topic.create(PARTITIONS, &[&format!("segment.bytes={segment_bytes}")])?;
     topic.fill(PARTITIONS, bytes)?;
-    let name = topic.name;
-    if !turn.peer.is_kafka() {
-        server.restart_killed()?;
+    let (topic, is_kafka) = (topic.name, turn.peer.is_kafka());
+    // A new process has the pages in the cache, but not in its mappings.
+    let restart = |server: &mut Server| -> Outcome<()> {
+        if !is_kafka {
+            server.restart_killed()?;
+        }
+        server.settle()
+    };
+    restart(&mut server)?;
+    let passes = if scale.is_full { CACHED_PASSES } else { 1 };
+    for _ in 0..if is_kafka && scale.is_full { JVM_PASSES } else { 1 } {
+        consume(&Topic::existing(&server, &topic), 1)?;
     }
-    server.settle()?;
-    let topic = Topic::existing(&server, &name);
-    let (unmeasured, passes) = if scale.is_full { (UNMEASURED_PASSES, CACHED_PASSES) } else { (1, 1) };
-    (0..unmeasured).try_for_each(|_| consume(&topic, 1).map(drop))?;
-    for (name, readers) in [("1_reader", 1), ("3_readers", 3)] {
-        let pass = |_| cpu_during(&server.pids, || consume(&topic, readers));
+    for (name, readers, is_first) in
+        [("first_pass", 1, true), ("1_reader", 1, false), ("3_readers", 3, false)]
+    {
+        let pass = |_| {
+            if is_first {
+                restart(&mut server)?;
+            }
+            cpu_during(&server.pids, || consume(&Topic::existing(&server, &topic), readers))
+        };
         let passes = (0..passes).map(pass).collect::<Outcome<Vec<_>>>()?;
         let costs = passes.iter().map(|(cpu_s, (bytes, _))| cpu_s * 1e9 / bytes / readers as f64);
         turn.record_own(&format!("{name}_cpu_s_per_gb"), median(costs.collect()));
