@@ -125,7 +125,7 @@ pub struct Found {
     pub leader_epoch: i32,
 }
 
-/// The unused buffers that a pool keeps. Shards share a pool rather than have smaller ones.
+/// The unused buffers that a pool keeps at least. Shards share a pool rather than have smaller ones.
 pub const POOL_BYTES: usize = 32 << 20;
 
 /// A mapped segment is closed after at least this long without a read. Its pages count as the broker's resident memory.

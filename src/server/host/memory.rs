@@ -24,6 +24,7 @@ const TAIL_CACHE: &str = "ringlog.memory.bytes";
 /// The setting for the backlog cache. With -1 it is derived from the total.
 const BACKLOG_CACHE: &str = "ringlog.cache.backlog.bytes";
 const REQUESTS: &str = "ringlog.budget.request.bytes";
+const RESPONSES: &str = "ringlog.budget.response.bytes";
 const REMOTE_ENABLED: &str = "remote.log.storage.system.enable";
 const REMOTE_CACHE: &str = "ringlog.remote.cache.bytes";
 
@@ -52,7 +53,7 @@ const PARTS: [Part; 6] = [
     Part { setting: TAIL_CACHE, min_bytes: 16 * MIB, copies: 2 },
     // Until it is durable, a batch is both in its partition's tail and in a commit.
     Part { setting: "ringlog.budget.produce.bytes", min_bytes: 2 * MIB, copies: 2 },
-    Part { setting: "ringlog.budget.response.bytes", min_bytes: 2 * MIB, copies: 1 },
+    Part { setting: RESPONSES, min_bytes: 2 * MIB, copies: 1 },
     Part { setting: "ringlog.budget.peer.bytes", min_bytes: MIB, copies: 1 },
     Part { setting: REQUESTS, min_bytes: 8 * MIB, copies: 1 },
     Part { setting: DECOMPRESSION, min_bytes: 2 * MIB, copies: 1 },
@@ -102,16 +103,18 @@ fn remote_bytes_of(total_bytes: u64, settings: &Settings) -> u64 {
 pub(crate) fn read_limits(settings: &Settings, shards: usize) -> ReadLimits {
     let total_bytes = value(settings, TOTAL);
     ReadLimits {
-        buffer_bytes: POOL_BYTES + further_pools_bytes(total_bytes, shards) as usize,
+        buffer_bytes: POOL_BYTES + further_pools_bytes(total_bytes, shards, settings) as usize,
         index_bytes: (total_bytes / 16) as usize,
         ..ReadLimits::default()
     }
 }
 
-/// The read buffers beyond those in [`PROCESS_BYTES`]: a pool for each shard, within 1/64 of the total.
-fn further_pools_bytes(total_bytes: u64, shards: usize) -> u64 {
+/// The read buffers beyond those in [`PROCESS_BYTES`], within 1/64 of the total. Each shard keeps as many as its responses
+/// can hold. With fewer, every large response would free its buffers, and the next would fault them in and clear them.
+fn further_pools_bytes(total_bytes: u64, shards: usize, settings: &Settings) -> u64 {
     let pool = POOL_BYTES as u64;
-    (total_bytes / 64 / pool).min(shards as u64).saturating_sub(1) * pool
+    let wanted = value(settings, RESPONSES).div_ceil(pool).saturating_mul(shards as u64);
+    (total_bytes / 64 / pool).min(wanted).saturating_sub(1) * pool
 }
 
 /// The memory that a backlog cache of this size can use: the allocator's rounding and fragments add up to a quarter.
@@ -254,6 +257,7 @@ pub struct Plan {
     parts: [u64; PARTS.len()],
     backlog_cache: u64,
     shared: u64,
+    has_remote: bool,
 }
 
 impl Plan {
@@ -274,7 +278,8 @@ impl Plan {
         }
         let ranges = PARTS.each_ref().map(|part| part.range(settings));
         let (smallest, largest) = (shard_bytes(ranges.map(|r| r.0)), shard_bytes(ranges.map(|r| r.1)));
-        let shared = total.shared(settings).saturating_add(further_pools_bytes(total.bytes, shards));
+        let shared =
+            total.shared(settings).saturating_add(further_pools_bytes(total.bytes, shards, settings));
         let room =
             total.room_for_each(shards, shared).saturating_sub(with_rounding(backlog_cache_bytes(settings)));
         let parts = ranges.map(|(min, max)| match room {
@@ -288,7 +293,8 @@ impl Plan {
             None if number(settings, TAIL_CACHE).is_some() => 0,
             None => (room.saturating_sub(largest) / 5 * 4).min(total.bytes / 4 / shards as u64) / MIB * MIB,
         };
-        Ok(Plan { total, shards, parts, backlog_cache, shared })
+        let has_remote = remote_bytes_of(total.bytes, settings) > 0;
+        Ok(Plan { total, shards, parts, backlog_cache, shared, has_remote })
     }
 
     /// The setting and the value of each shard's cache and budgets.
@@ -311,11 +317,10 @@ impl Plan {
     /// A warning if the plan leaves less than a quarter of the total free, with its fix.
     pub fn warning(&self) -> Option<String> {
         let is_above_min = PARTS.iter().zip(self.parts).any(|(part, bytes)| bytes > part.min_bytes);
-        let has_remote = self.shared > PROCESS_BYTES + further_pools_bytes(self.total.bytes, self.shards);
         let lower = match (self.backlog_cache, is_above_min) {
             (1.., _) => "lower ringlog.cache.backlog.bytes, or ",
             (0, true) => "lower ringlog.memory.bytes and ringlog.budget.*, or ",
-            (0, false) if has_remote => "lower ringlog.remote.cache.bytes, or ",
+            (0, false) if self.has_remote => "lower ringlog.remote.cache.bytes, or ",
             (0, false) => "",
         };
         (self.planned_bytes() > self.total.usable()).then(|| {
@@ -415,7 +420,7 @@ mod tests {
     #[test]
     fn each_shard_gets_read_buffers_if_the_total_allows() {
         let pools = |(mib, shards)| read_limits(&settings(&[(TOTAL, mib)]), shards).buffer_bytes / POOL_BYTES;
-        assert_eq!([(512, 2), (24 << 10, 1), (16 << 10, 31), (256 << 10, 63)].map(pools), [1, 1, 8, 63]);
+        assert_eq!([(512, 2), (24 << 10, 1), (16 << 10, 31), (256 << 10, 63)].map(pools), [1, 4, 8, 128]);
     }
 
     #[test]
