@@ -6,12 +6,12 @@
 //! No lease shows the pages that a socket holds: [`truncation_step`] protects those.
 
 use super::Device;
-use crate::clock::monotonic_ms;
+use crate::clock::{monotonic_ms, monotonic_ns};
 use crate::host::syscalls;
 use crate::logging;
 use ringlog_machine::base::io::Operation;
 use ringlog_machine::base::io::trash::{
-    CHECK_INTERVAL_MS, LARGE_FILE_BYTES, Outcome, Step, Task, TrashQueue, bytes_max, step_bytes_max,
+    CHECK_INTERVAL_MS, LARGE_FILE_BYTES, Outcome, Step, Task, TrashQueue, bytes_max, pause_ns, step_bytes_max,
 };
 use ringlog_storage::background::{Class, Debt};
 use ringlog_storage::disk::{Disk, File, Open, block_ceil, is_full, parent, sync_failed, truncation_step};
@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
-use std::{fs, io};
+use std::{fs, io, thread};
 
 pub(crate) struct Trash {
     root: PathBuf,
@@ -88,7 +88,9 @@ impl Trash {
     /// Frees files until [`stop`](Self::stop). An error is a failed directory sync, and is fatal.
     pub fn run(&self, device: &Device) -> io::Result<()> {
         while let Some(task) = self.wait_for_task() {
-            self.run_in_turn(device, &task)?;
+            let took_ns = self.run_in_turn(device, &task)?;
+            let is_loaded = !device.is_moderate(monotonic_ns());
+            thread::sleep(Duration::from_nanos(pause_ns(took_ns, is_loaded, self.debt())));
         }
         Ok(())
     }
@@ -199,7 +201,8 @@ impl Trash {
         None
     }
 
-    fn run_in_turn(&self, device: &Device, task: &Task) -> io::Result<()> {
+    /// Returns the time that the task had the drive.
+    fn run_in_turn(&self, device: &Device, task: &Task) -> io::Result<u64> {
         let turn = match task.step {
             Step::Check => None,
             Step::Truncate => {
@@ -214,7 +217,7 @@ impl Trash {
             let outcome = self.perform(task, turn.as_ref().map_or(0, |turn| turn.bytes()))?;
             self.update(|queue| queue.finish(monotonic_ms(), task.id, outcome));
         }
-        Ok(())
+        Ok(turn.map_or(0, |turn| monotonic_ns() - turn.started_ns))
     }
 
     /// Frees one file without waiting for turns or readers. Returns false if there is none.

@@ -9,8 +9,9 @@
 //! kernel keeps the blocks for the remaining users. A small file is only unlinked.
 //!
 //! Contract of [`TrashQueue`]: [`add`](TrashQueue::add) a file once it is in the trash. Carry out one [`Task`] at a
-//! time, and report its [`Outcome`] to [`finish`](TrashQueue::finish).
+//! time, report its [`Outcome`] to [`finish`](TrashQueue::finish), and [pause](pause_ns).
 
+use super::DEBT_DOUBLINGS;
 use ringlog_storage::background::Debt;
 use std::collections::BTreeMap;
 
@@ -25,6 +26,9 @@ const FILES_MAX: usize = 1 << 16;
 /// The largest truncation on a busy device, without debt and at full debt. Journaled file systems discard after the
 /// sync has returned, so the scheduler can underestimate the cost.
 const STEP_BYTES: (u64, u64) = (1 << 20, 64 << 20);
+/// Without debt, the trash uses this fraction of a loaded drive's time. A step takes as long as several turns of a flush, so
+/// equal turns would leave the flushes behind, and their debt would then saturate the drive.
+const LOADED_PART: f64 = 8.0;
 /// Files are freed without pacing to keep this much headroom. It lasts from one sample of the free space to the next.
 const HEADROOM_BYTES_MIN: u64 = 256 << 20;
 /// Files that enter an empty trash within this time are one deletion. Its size does not count as growth.
@@ -177,6 +181,13 @@ pub fn step_bytes_max(is_busy: bool, debt: Debt) -> u64 {
     if is_busy { min * ((max / min) as f64).powf(debt.ratio()).round() as u64 } else { max }
 }
 
+/// The pause after a step that took `took_ns`. A stall of the drive does not lengthen it without bound.
+#[must_use]
+pub fn pause_ns(took_ns: u64, is_loaded: bool, debt: Debt) -> u64 {
+    let part = if is_loaded { LOADED_PART / (DEBT_DOUBLINGS * debt.ratio()).exp2() } else { 1.0 };
+    ((took_ns as f64 * (part - 1.0)) as u64).min(CHECK_INTERVAL_MS * 1_000_000)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -223,21 +234,34 @@ mod tests {
     #[test]
     fn saturating_producers_do_not_outrun_deletion() {
         let mut queue = TrashQueue::default();
-        // 1 GiB expires each second, and deletion gets 100 turns.
-        for now_ms in (0..300_000).step_by(10) {
+        // 1 GiB expires each second, and a step takes 10 ms.
+        let mut ready_ms = 0;
+        for now_ms in 0..300_000 {
             if now_ms % 1_000 == 0 {
                 add(&mut queue, now_ms, GIB);
             }
-            let task = queue.next_task(now_ms).unwrap();
-            let bytes = task.bytes.min(step_bytes_max(true, queue.debt(now_ms, u64::MAX)));
-            step(
-                &mut queue,
-                now_ms,
-                if task.step == Step::Truncate { Outcome::Freed(bytes) } else { Outcome::Done },
-            );
+            if now_ms >= ready_ms {
+                let (task, debt) = (queue.next_task(now_ms).unwrap(), queue.debt(now_ms, u64::MAX));
+                let freed = Outcome::Freed(task.bytes.min(step_bytes_max(true, debt)));
+                step(&mut queue, now_ms, if task.step == Step::Truncate { freed } else { Outcome::Done });
+                ready_ms = now_ms + 10 + pause_ns(10_000_000, true, debt) / 1_000_000;
+            }
             assert!(queue.bytes() < 18 * GIB);
         }
         assert_eq!([true, false].map(|is_busy| step_bytes_max(is_busy, Debt::NONE)), [MIB, 64 * MIB]);
+    }
+
+    #[test]
+    fn without_debt_deletion_leaves_most_of_a_loaded_drive_to_flushes() {
+        for (took_ms, is_loaded, debt, pause_ms) in [
+            (5, true, Debt::NONE, 35),
+            (5, true, Debt(85), 5),
+            (5, true, Debt::FULL, 0),
+            (5, false, Debt::NONE, 0),
+            (5_000, true, Debt::NONE, 100),
+        ] {
+            assert_eq!((pause_ns(took_ms * 1_000_000, is_loaded, debt) + 500_000) / 1_000_000, pause_ms);
+        }
     }
 
     #[test]
