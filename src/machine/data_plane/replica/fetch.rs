@@ -94,6 +94,10 @@ impl<H: Host> ReplicaView<'_, H> {
                 .map(Box::new)
         };
         let max_bytes = budget.max_bytes(params);
+        if max_bytes == 0 && !budget.is_empty && (store.start_offset(partition.ix)..limit).contains(&offset) {
+            // The response is full. A consumer with a backlog has many such partitions in each request.
+            return PartitionRead { has_more: true, ..empty };
+        }
         let plan = store.plan_read(partition.ix, offset, limit, max_bytes);
         let is_compacted = !consumer.exports
             && (partition.compaction.is_some() || store.compaction_state(partition.ix).is_used());
@@ -119,7 +123,7 @@ impl<H: Host> ReplicaView<'_, H> {
                 read.trim(is_compacted, tail.end_offset);
                 read
             }
-            ReadPlan::Cold(segment) if max_bytes > 0 || budget.is_empty => {
+            ReadPlan::Cold(segment) => {
                 let (bytes, memory) =
                     (max_bytes.min(segment.bytes_left()).max(1), segment.memory_for(max_bytes));
                 // A read ends with its segment.
@@ -130,7 +134,7 @@ impl<H: Host> ReplicaView<'_, H> {
                     SegmentRead { key, segment, offset, limit, max_bytes, allows_oversized, is_compacted };
                 PartitionRead { bytes, memory, has_more, from_file: Some(file), aborted, ..empty }
             }
-            ReadPlan::Tail(_) | ReadPlan::Cold(_) => PartitionRead { has_more: true, ..empty },
+            ReadPlan::Tail(_) => PartitionRead { has_more: true, ..empty },
         }
     }
 
