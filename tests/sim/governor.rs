@@ -4,7 +4,7 @@
 use crate::rng::Rng;
 use crate::traffic::checked;
 use ringlog_machine::base::io::{
-    Governor, PERIOD_NS, SMALL_COMMIT_BYTES, Totals, Turns, Window, operations, queued_ns,
+    Governor, PERIOD_NS, REQUEST_BYTES, Totals, Turns, Window, operations, queued_ns,
 };
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, Checked};
@@ -159,7 +159,7 @@ impl Host {
                 Write::Commit(commit) => {
                     self.totals.commits += 1;
                     self.totals.commit_ns += done_ns - began_ns;
-                    let took_ns = (bytes <= SMALL_COMMIT_BYTES).then_some(done_ns - began_ns);
+                    let took_ns = (bytes <= REQUEST_BYTES).then_some(done_ns - began_ns);
                     self.fastest_commit_ns = self.fastest_commit_ns.into_iter().chain(took_ns).min();
                     self.shards[at].store.commit_written(commit);
                 }

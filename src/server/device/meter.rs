@@ -4,7 +4,7 @@
 
 use super::Padded;
 use ringlog_machine::base::io::{
-    Governor, Headroom, PERIOD_NS, Received, SMALL_COMMIT_BYTES, Totals, Window, operations, queued_ns,
+    Governor, Headroom, PERIOD_NS, REQUEST_BYTES, Received, Totals, Window, operations, queued_ns,
 };
 use ringlog_storage::store::{AppendTotals, Pace, VolumeIx};
 use std::sync::atomic::AtomicU64;
@@ -85,9 +85,7 @@ impl Meter {
         self.count(counts, write, true);
         counts.commits.fetch_add(1, Relaxed);
         counts.commit_ns.fetch_add(took_ns, Relaxed);
-        if write.bytes <= SMALL_COMMIT_BYTES
-            && !(1..=took_ns).contains(&counts.fastest_commit_ns.load(Relaxed))
-        {
+        if write.bytes <= REQUEST_BYTES && !(1..=took_ns).contains(&counts.fastest_commit_ns.load(Relaxed)) {
             counts.fastest_commit_ns.store(took_ns, Relaxed);
         }
     }

@@ -81,7 +81,7 @@ use logs::Logs;
 pub use logs::PRODUCERS_KEPT_MS;
 use memory::TailMemory;
 use moves::Moves;
-pub use moves::{MovePhase, MoveStatus};
+pub use moves::{MOVE_PIECE_BYTES, MovePhase, MoveStatus};
 pub use reuse::StartCause;
 pub use search::SearchError;
 pub use search::TimeSearch;

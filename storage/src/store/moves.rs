@@ -18,6 +18,8 @@
 mod copier;
 mod mover;
 
+pub use copier::PIECE_BYTES as MOVE_PIECE_BYTES;
+
 use super::volume::Volume;
 use super::{Event, PartitionIx, ShardState, VolumeIx};
 use crate::job::JobId;

@@ -2,8 +2,8 @@
 
 use ringlog_storage::disk::block_floor;
 
-/// The fixed cost of a request, as the bytes that would take as long.
-const REQUEST_BYTES: u64 = 32 << 10;
+/// The fixed cost of a request, as the bytes that would take as long. So only commits up to this size show the drive's latency.
+pub const REQUEST_BYTES: u64 = 32 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {

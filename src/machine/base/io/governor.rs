@@ -23,8 +23,6 @@ use serde::{Deserialize, Serialize};
 
 /// The time between two observations.
 pub const PERIOD_NS: u64 = 200_000_000;
-/// Only commits up to this size show the drive's latency. The transfer time of a larger one would hide queueing.
-pub const SMALL_COMMIT_BYTES: u64 = 32 << 10;
 const SECOND_NS: u64 = 1_000_000_000;
 /// Gathering begins above the first share of the limit on bytes, and may end below the second.
 const GATHERING_SHARES: (f64, f64) = (0.8, 0.7);
@@ -38,15 +36,13 @@ const HOLD_NS: (u64, u64) = (SECOND_NS, 640 * SECOND_NS);
 const LASTING_PERIODS: u32 = 7;
 /// The limit that it has shown is relied on for this many hold times. Gathering begins soon if it does within as many.
 const TRUSTED_HOLDS: u64 = 20;
-/// A turn uses this much of the drive's time. A quiet partition waits for two of them.
-const TURN_NS_MIN: u64 = 6_000_000;
-/// On a slow drive a turn is this many latencies long, so that the drive never waits for the next one.
+/// A turn uses this many of the drive's latencies, so that the drive never waits for the next one. A quiet partition waits
+/// for two turns.
 const TURN_LATENCIES: u64 = 6;
 /// The window is never smaller: one turn is at the drive while the next one is prepared.
 const TURNS_MIN: usize = 2;
-/// An operation is weighted as this many times the ratio of the two limits at most...
-const OPERATION_WEIGHT_MAX: f64 = 1.0;
-/// ... and rises by the first number in a period at the limit on operations, and falls by the second at that on bytes.
+/// An operation is weighted as a share of the ratio of the two limits. That share rises by the first number in a period at
+/// the limit on operations, and falls by the second at that on bytes.
 const OPERATION_WEIGHT_STEPS: (f64, f64) = (0.1, 0.05);
 /// A crowded window grows below the first share of the limit on operations, and shrinks above the second.
 const CROWDED_SHARES: (f64, f64) = (0.85, 0.95);
@@ -173,7 +169,7 @@ impl Governor {
         self.estimate.observed = Some(produce_bytes_per_second_max as f64);
     }
 
-    /// `fastest_commit_ns` is of the [small](SMALL_COMMIT_BYTES) commits since the last call, if there were any.
+    /// `fastest_commit_ns` is of the [small](super::REQUEST_BYTES) commits since the last call, if there were any.
     pub fn observe(&mut self, now_ns: u64, totals: Totals, fastest_commit_ns: Option<u64>) {
         let Some((last_ns, before)) = self.last.replace((now_ns, totals)) else { return };
         assert!(now_ns > last_ns, "a period has a length");
@@ -195,7 +191,7 @@ impl Governor {
             None if self.limits.has_more_bytes_than_operations(&sustained) => OPERATION_WEIGHT_STEPS.0,
             None => 0.0,
         };
-        self.operation_weight = (self.operation_weight + step).clamp(0.0, OPERATION_WEIGHT_MAX);
+        self.operation_weight = (self.operation_weight + step).clamp(0.0, 1.0);
         // The peak may stem from a burst. Large operations at a limit show what the drive takes now.
         let is_shown = limit.is_some() && sustained.has_large_operations();
         let bytes_per_s = if is_shown { Some(sustained.bytes) } else { self.limits.bytes.limit() };
@@ -254,7 +250,7 @@ impl Governor {
         let left_bytes_per_s = (bytes_per_s - self.average.indebted_bytes).max(0.0);
         let operation_bytes = self.operation_weight * left_bytes_per_s / self.limits.operations.per_s;
         let operation_bytes = (operation_bytes as u64).min(DIRECT_RUN_BYTES);
-        let turn_ns = TURN_NS_MIN.max(TURN_LATENCIES * self.latency_ns);
+        let turn_ns = TURN_LATENCIES * self.latency_ns.max(UNQUEUED_NS_MIN);
         let wanted_bytes = (bytes_per_s * turn_ns as f64 / 1e9) as u64;
         let bytes = wanted_bytes.clamp(DIRECT_RUN_BYTES, COMMIT_BYTES as u64);
         // A turn of a fast drive ends at its size or its number of runs, before it has used its time.

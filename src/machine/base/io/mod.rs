@@ -10,10 +10,12 @@
 //! | `health` | whether the drive is slow, stalled, hung or full |
 //! | `pressure` | whether a shard's writes are a load or a trickle |
 //! | `scheduler` | which request starts next, and with how many bytes |
+//! | `gain` | how fast work that has to catch up with producers must be, and its debt |
 //! | `trash` | the steps that free a removed file, and their debt |
 
 mod cost;
 mod estimate;
+pub mod gain;
 mod governor;
 mod health;
 mod limits;
@@ -23,8 +25,8 @@ pub mod trash;
 mod turns;
 mod window;
 
-pub use cost::Operation;
-pub use governor::{Governor, Headroom, PERIOD_NS, Policy, SMALL_COMMIT_BYTES};
+pub use cost::{Operation, REQUEST_BYTES};
+pub use governor::{Governor, Headroom, PERIOD_NS, Policy};
 pub use health::{DriveCheck, DriveState, DriveTimeouts, RunningReads, WriteWatch, Writes, slow_ms};
 pub use limits::{Limit, Received, Totals, operations, queued_ns};
 pub use pressure::Pressure;

@@ -1,13 +1,12 @@
 //! Whether a shard's foreground writes are a load, or only a trickle.
 
 use super::IDLE_AFTER_NS;
+use super::cost::charged;
 
-/// A shard is loaded above this rate. That is a few percent of a core.
+/// A shard is loaded above this rate: a few percent of a core, or 300 tiny writes a second with their fixed cost.
 const LIGHT_BYTES_PER_S: u64 = 10 << 20;
 /// Consumers that are behind are held back only above this rate: unlike other background work, they have a client waiting.
 const MODERATE_BYTES_PER_S: u64 = 2 * LIGHT_BYTES_PER_S;
-/// A write counts as this many bytes more, so 300 tiny writes a second are a load too.
-const WRITE_BYTES: u64 = 32 << 10;
 /// A burst is within a rate if that covers it in this time.
 const BURST_NS: u64 = 50_000_000;
 
@@ -21,7 +20,7 @@ impl Pressure {
     /// The time in which the light rate covers a write.
     #[inline]
     pub(crate) fn weight_ns(bytes: u64) -> u64 {
-        (bytes + WRITE_BYTES) * (1_000_000_000 / LIGHT_BYTES_PER_S)
+        charged(bytes) * (1_000_000_000 / LIGHT_BYTES_PER_S)
     }
 
     /// Adds a completed write. On a slow device, writes that take half of the time are a load at any rate.
@@ -31,7 +30,7 @@ impl Pressure {
         let add = |empty_ns: u64, weight_ns: u64| {
             (empty_ns.max(now_ns) + weight_ns.max(2 * took_ns)).min(now_ns + BURST_NS + IDLE_AFTER_NS)
         };
-        let moderate_ns = (bytes + WRITE_BYTES) * (1_000_000_000 / MODERATE_BYTES_PER_S);
+        let moderate_ns = charged(bytes) * (1_000_000_000 / MODERATE_BYTES_PER_S);
         Pressure([add(self.0[0], Pressure::weight_ns(bytes)), add(self.0[1], moderate_ns)])
     }
 

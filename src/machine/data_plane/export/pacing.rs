@@ -1,8 +1,10 @@
 //! The size of a backup's responses while the broker writes.
 //!
 //! Reading and sending a large response delays the shard's producers, but with small ones they could outrun the backup.
-//! So responses are just large enough to carry more than the broker writes. Their size changes rarely, because each
-//! decrease discards what was read ahead.
+//! So responses are just large enough to carry what is [due](gain) for the broker's writes. Their size changes rarely,
+//! because each decrease discards what was read ahead.
+
+use crate::base::io::gain;
 
 const BYTES_MIN: u64 = 128 << 10;
 /// Every response describes all partitions of its request, which must not cost more than its records.
@@ -27,7 +29,7 @@ impl ResponseSize {
         if elapsed_ms >= WINDOW_MS {
             let per_response = (written_bytes - self.written_at_start) / self.responses;
             // A longer window contains the pause between two backups.
-            self.needed_bytes = if elapsed_ms < 2 * WINDOW_MS { per_response / 4 * 5 } else { 0 };
+            self.needed_bytes = if elapsed_ms < 2 * WINDOW_MS { gain::due_bytes(per_response) } else { 0 };
             (self.window_start_ms, self.written_at_start, self.responses) = (now_ms, written_bytes, 0);
         }
         self.needed_bytes.next_power_of_two().max(BYTES_MIN) + PARTITION_BYTES * partitions as u64

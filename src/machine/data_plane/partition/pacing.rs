@@ -18,6 +18,7 @@ use super::quota::Quotas;
 use super::replication::{Place, Replication};
 use super::source::{Slot, Source};
 use crate::base::io::Pressure;
+use crate::base::io::gain::{self, Shortfall};
 use ringlog_storage::background::Debt;
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
@@ -46,7 +47,7 @@ const RESERVED_PART: u64 = 4;
 /// Bounds the ingest of one interval, which a follower estimates from offsets that its leader sends.
 const INGEST_BYTES_MAX: u64 = 1 << 36;
 
-/// The lowest rate of one direction: [`PIECES_PER_S_MIN`] plus 1.5 times the ingest of the copied partitions.
+/// The lowest rate of one direction: [`PIECES_PER_S_MIN`] plus what is [due](gain) for the copied partitions' ingest.
 #[derive(Debug, Default)]
 pub(super) struct MinimumRate {
     /// The bytes by which copies are behind that rate, or ahead of it if negative.
@@ -73,7 +74,7 @@ impl MinimumRate {
 
     /// Returns the bytes that were due in the elapsed time.
     fn refill(&mut self, rate: u64, elapsed_ms: u64) -> u64 {
-        let bytes = |ms: u64| ((rate + self.ingest_per_s * 3 / 2) * ms / 1_000).cast_signed();
+        let bytes = |ms: u64| ((rate + gain::due_bytes(self.ingest_per_s)) * ms / 1_000).cast_signed();
         let due = bytes(elapsed_ms.min(BURST_MS));
         self.credit = (self.credit + due).clamp(-bytes(LEAD_MS), bytes(BURST_MS));
         due.unsigned_abs()
@@ -106,7 +107,7 @@ pub(super) struct Pacing {
     urgent_until_ms: u64,
     /// The bytes by which copies fell behind their minimum rate while they waited for files. Credit cannot show this,
     /// because it is limited to a burst.
-    read_shortfall: u64,
+    read_shortfall: Shortfall,
     /// A copy's read has finished since the last refill.
     has_read: bool,
     /// These describe the time since the last report: the [`Pressure`] of producers' writes, and whether a copy has waited...
@@ -163,7 +164,7 @@ impl Pacing {
     /// So many bytes of a copy were read from a file and sent.
     pub fn charge_read(&mut self, bytes: u64) {
         self.sent.charge(bytes);
-        self.read_shortfall = self.read_shortfall.saturating_sub(bytes);
+        self.read_shortfall.settle(0, bytes, self.piece.unwrap_or(PIECE_BYTES));
         self.has_read = true;
     }
 
@@ -266,7 +267,7 @@ impl Replication {
             if std::mem::take(&mut pacing.has_read)
                 || self.sources.values().any(|source| source.is_reading && source.is_reading_copy)
             {
-                pacing.read_shortfall = (pacing.read_shortfall + due).min(rate);
+                pacing.read_shortfall.settle(due, 0, piece);
             }
         }
     }
@@ -290,7 +291,7 @@ impl Replication {
         let is_reading = || self.sources.values().any(|source| source.is_reading);
         match piece {
             _ if refilled_ms < urgent_until_ms => Debt::FULL,
-            Some(piece) if is_reading() => Debt::between(*read_shortfall, *piece, PIECES_PER_S_MIN * piece),
+            Some(piece) if is_reading() => read_shortfall.debt(*piece),
             _ => Debt::NONE,
         }
     }

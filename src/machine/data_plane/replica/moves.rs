@@ -7,21 +7,19 @@
 //! A proposal that has timed out may still be committed. So only the image ends a pause, and until then neither copy
 //! changes. The barrier keeps a log from pausing while no controller can end the pause.
 
-mod debt;
-
 use super::effect::Outbox;
 use super::metadata::Metadata;
 use super::proposals::Proposals;
 use super::{Effect, Host, LogEvent, MoveEvent, MoveLog, PartitionTable};
 use crate::base::error::ErrorCode;
+use crate::base::io::gain::{self, Shortfall};
 use crate::cluster::metadata::Reply;
 use crate::cluster::metadata::directories::DirectoryChange;
 use crate::data_plane::partition::directory_mutant::{self as mutant, Mutant};
 use crate::data_plane::partition::{Share, Traffic};
-use debt::Shortfall;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::background::Debt;
-use ringlog_storage::store::{MovePhase, PartitionIx, Store, VolumeIx};
+use ringlog_storage::store::{MOVE_PIECE_BYTES, MovePhase, PartitionIx, Store, VolumeIx};
 use std::rc::Rc;
 use uuid::Uuid;
 
@@ -57,6 +55,8 @@ struct Move {
     paused_ms: Option<u64>,
     /// The copied bytes that the throttle has counted.
     charged_bytes: u64,
+    /// The log's bytes and the copied bytes at the last observation.
+    observed: Option<(u64, u64)>,
     shortfall: Shortfall,
     /// Why this broker aborts the move.
     failure: Option<String>,
@@ -121,6 +121,14 @@ impl Move {
         let bytes = copied_bytes.saturating_sub(std::mem::replace(&mut self.charged_bytes, copied_bytes));
         share.charge(Traffic::Throttled, bytes);
         cx.host.take_disk_headroom(self.target, bytes);
+    }
+
+    /// Retention and truncation lower both counts. Only their growth matters.
+    fn observe(&mut self, total_bytes: u64, copied_bytes: u64) {
+        if let Some((total, copied)) = self.observed.replace((total_bytes, copied_bytes)) {
+            let due_bytes = gain::due_bytes(total_bytes.saturating_sub(total));
+            self.shortfall.settle(due_bytes, copied_bytes.saturating_sub(copied), MOVE_PIECE_BYTES);
+        }
     }
 
     /// Switches to the target if the image assigns it, and else deletes the target's copy.
@@ -210,6 +218,7 @@ impl Moves {
                 began_ms: cx.now_ms,
                 paused_ms: None,
                 charged_bytes: 0,
+                observed: None,
                 shortfall: Shortfall::default(),
                 failure: None,
                 next_proposal_ms: 0,
@@ -272,7 +281,7 @@ impl Moves {
         for running in &mut self.running {
             let Some(status) = cx.store.move_status(running.ix) else { continue };
             running.charge(cx, status.copied_bytes, &mut self.share);
-            running.shortfall.observe(status.total_bytes, status.copied_bytes);
+            running.observe(status.total_bytes, status.copied_bytes);
             if running.failure.is_some() {
                 cx.store.set_move_budget(running.ix, 0);
             } else if running.paused_ms.is_none() {
@@ -298,7 +307,7 @@ impl Moves {
     #[inline]
     pub fn debt(&self, volume: VolumeIx) -> Debt {
         let moves = self.running.iter().filter(|running| [running.source, running.target].contains(&volume));
-        moves.map(|running| running.shortfall.debt()).max().unwrap_or_default()
+        moves.map(|running| running.shortfall.debt(MOVE_PIECE_BYTES)).max().unwrap_or_default()
     }
 
     /// The logs that have been paused for too long.

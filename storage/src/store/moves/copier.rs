@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 /// The most records that one job reads or writes.
-const PIECE_BYTES: u64 = 1 << 20;
+pub const PIECE_BYTES: u64 = 1 << 20;
 /// Fewer bytes of an open segment are left for the pause.
 const PIECE_BYTES_MIN: u64 = 64 << 10;
 /// A copy that has reached the end of the files counts as caught up until it is this far behind.

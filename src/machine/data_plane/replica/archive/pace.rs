@@ -1,15 +1,14 @@
 //! Spreads a shard's uploads over time while producers write.
 //!
 //! Partitions with equal traffic fill their objects together. At full speed, copying and sending them would take all cores
-//! and the network for a moment. So uploads run only somewhat faster than the producers.
+//! and the network for a moment. So uploads run only at the rate that is [due](gain). Full debt doubles it.
 
+use crate::base::io::gain;
 use crate::data_plane::replica::rate::Rate;
 use ringlog_storage::background::Debt;
 
 /// Lets a quiet shard upload a history.
-const BYTES_PER_S_MIN: f64 = 64e6;
-/// The upload rate as a multiple of the produce rate. Full debt doubles it.
-const HEADROOM: f64 = 1.5;
+const BYTES_PER_S_MIN: u64 = 64_000_000;
 /// A byte is charged when it is read, and again when it is sent.
 const CHARGES_PER_BYTE: f64 = 2.0;
 const SAMPLE_NS_MIN: u64 = 1_000_000_000;
@@ -20,7 +19,7 @@ pub struct UploadPace {
     rate: Rate,
     /// The time and the produced bytes of the last sample.
     sample: Option<(u64, u64)>,
-    produced_bytes_per_s: f64,
+    produced_bytes_per_s: u64,
 }
 
 impl UploadPace {
@@ -29,14 +28,15 @@ impl UploadPace {
         let (sampled_ns, sampled_bytes) = *self.sample.get_or_insert((now_ns, produced_bytes));
         if now_ns >= sampled_ns + SAMPLE_NS_MIN {
             let bytes = produced_bytes.saturating_sub(sampled_bytes);
-            self.produced_bytes_per_s = bytes as f64 * 1e9 / (now_ns - sampled_ns) as f64;
+            self.produced_bytes_per_s = (bytes as f64 * 1e9 / (now_ns - sampled_ns) as f64) as u64;
             self.sample = Some((now_ns, produced_bytes));
         }
     }
 
     /// Returns the ns to wait before reading or sending these bytes.
     pub fn charge(&mut self, now_ns: u64, bytes: u64, debt: Debt) -> u64 {
-        let bytes_per_s = BYTES_PER_S_MIN.max(HEADROOM * self.produced_bytes_per_s) * (1.0 + debt.ratio());
+        let bytes_per_s =
+            BYTES_PER_S_MIN.max(gain::due_bytes(self.produced_bytes_per_s)) as f64 * (1.0 + debt.ratio());
         self.rate.charge(now_ns, bytes, CHARGES_PER_BYTE * bytes_per_s)
     }
 }
