@@ -60,7 +60,7 @@ pub(crate) struct SpareFiles {
     files: VecDeque<SpareFile>,
     /// When the active segment got its first batch.
     begun_ms: Option<u64>,
-    /// The same by the wall clock, if that was before the log was opened.
+    /// The same by the wall clock for the segment that was active when the log was opened, until the next one is full.
     resumed_wall_ms: Option<i64>,
     /// Moving average of the time that a segment takes to fill.
     fill_ms: Option<u64>,
@@ -90,14 +90,16 @@ impl SpareFiles {
     }
 
     pub fn on_first_batch(&mut self, now_ms: u64, wall_ms: i64) {
-        let resumed_age_ms =
-            self.resumed_wall_ms.take().and_then(|ms| u64::try_from(wall_ms.saturating_sub(ms)).ok());
-        if let Some(age_ms) =
-            self.begun_ms.replace(now_ms).map(|begun_ms| now_ms - begun_ms).or(resumed_age_ms)
-        {
-            let last_ms = age_ms.clamp(1, LINGER_MS_MAX);
-            self.fill_ms = Some(self.fill_ms.map_or(last_ms, |average_ms| average_ms.midpoint(last_ms)));
-        }
+        let bounded = |age_ms: u64| age_ms.clamp(1, LINGER_MS_MAX);
+        let Some(begun_ms) = self.begun_ms.replace(now_ms) else {
+            let age_ms = self.resumed_wall_ms.and_then(|ms| u64::try_from(wall_ms.saturating_sub(ms)).ok());
+            self.fill_ms = age_ms.map(bounded);
+            return;
+        };
+        // The age of a resumed segment includes the time without a process, so it does not enter the average.
+        let average_ms = if self.resumed_wall_ms.take().is_some() { None } else { self.fill_ms };
+        let last_ms = bounded(now_ms - begun_ms);
+        self.fill_ms = Some(average_ms.map_or(last_ms, |average_ms| average_ms.midpoint(last_ms)));
     }
 
     /// How many files the partition will overwrite soon. `None` unless it is busy.
@@ -223,6 +225,15 @@ mod tests {
         (1_000..=LINGER_MS_MAX).step_by(500).for_each(|now_ms| spares.on_first_batch(now_ms, 0));
         assert!(spares.take_unwanted(LINGER_MS_MAX + 500).is_none());
         assert!(spares.take_unwanted(LINGER_MS_MAX + 501).is_some());
+    }
+
+    #[test]
+    fn a_long_stop_does_not_delay_reuse_beyond_the_second_roll() {
+        let mut spares = SpareFiles { resumed_wall_ms: Some(0), ..spares(300_000) };
+        spares.on_first_batch(0, 3_600_000);
+        assert_eq!(spares.capacity(0), None);
+        spares.on_first_batch(4_000, 3_604_000);
+        assert_eq!(spares.capacity(4_000), Some(150));
     }
 
     #[test]
