@@ -29,8 +29,9 @@ pub(super) struct Cache {
 }
 
 impl Entry {
-    fn is_mapped(&self) -> bool {
-        self.segment.mapped_bytes.load(Ordering::Relaxed) > 0
+    /// An index that only this entry has would be scanned again at every visit of a slow consumer.
+    fn closes_when_idle(&self) -> bool {
+        self.segment.mapped_bytes.load(Ordering::Relaxed) > 0 && !self.segment.has_scanned_index()
     }
 }
 
@@ -70,17 +71,19 @@ impl Cache {
     }
 
     /// Removes the mapped segments that were not used since the last sweep, unless that was recent. Also returns whether
-    /// mapped ones remain.
+    /// any remain for a later sweep.
     pub fn sweep(&mut self, now_ms: u64) -> (Vec<Arc<Segment>>, bool) {
         if now_ms < self.swept.0 + MAPPING_IDLE_MS {
             return (Vec::new(), true);
         }
         let (_, idle_clock) = std::mem::replace(&mut self.swept, (now_ms, self.clock));
-        let idle =
-            self.entries.iter().filter(|(_, entry)| entry.is_mapped() && entry.last_used <= idle_clock);
+        let idle = self
+            .entries
+            .iter()
+            .filter(|(_, entry)| entry.closes_when_idle() && entry.last_used <= idle_clock);
         let keys: Vec<Key> = idle.map(|(key, _)| key.clone()).collect();
         let removed = keys.iter().filter_map(|key| self.remove(key)).collect();
-        (removed, self.entries.values().any(Entry::is_mapped))
+        (removed, self.entries.values().any(Entry::closes_when_idle))
     }
 
     pub fn remove_below(&mut self, dir: &str) -> Vec<Arc<Segment>> {

@@ -79,6 +79,10 @@ impl Segment {
         self.with_index_to(i64::MAX, query)
     }
 
+    pub fn has_scanned_index(&self) -> bool {
+        self.extended_bytes.load(Ordering::Relaxed) > 0
+    }
+
     /// With the page tables of its mapping.
     pub fn index_bytes(&self) -> usize {
         let mapped_pages = self.mapped_bytes.load(Ordering::Relaxed).min(self.indexed as usize) / BLOCK;

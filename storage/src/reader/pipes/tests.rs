@@ -127,6 +127,16 @@ fn a_mapped_segment_is_closed_once_it_is_idle() {
 }
 
 #[test]
+fn an_idle_segment_keeps_an_index_that_was_scanned() {
+    let fixture = Fixture::new(4);
+    for periods in [1, 4] {
+        assert_eq!(fixture.piped(2, 60_000).is_some(), fixture.can_splice());
+        (0..3).for_each(|idle| _ = fixture.segments.close_idle_mappings((periods + idle) * MAPPING_IDLE_MS));
+    }
+    assert_eq!(fixture.segments.opens(), 1);
+}
+
+#[test]
 fn a_flipped_bit_or_a_short_file_is_an_error() {
     let fixture = Fixture::new(4);
     let size = fixture.batches[0].len();
