@@ -33,7 +33,9 @@ impl CatchUp {
         bytes: usize,
         appended_bytes_per_s: u64,
     ) -> bool {
-        let elapsed_ms = self.responded_ms.replace(now_ms).map_or(reading_ms, |last_ms| now_ms - last_ms);
+        // A small first response may be a single lookup.
+        let first_ms = if bytes as u64 > PIECE_BYTES { reading_ms } else { 0 };
+        let elapsed_ms = self.responded_ms.replace(now_ms).map_or(first_ms, |last_ms| now_ms - last_ms);
         let is_waiting = 2 * reading_ms >= elapsed_ms;
         let appended_bytes = if is_waiting { appended_bytes_per_s * elapsed_ms / 1_000 } else { 0 };
         self.shortfall.settle(gain::due_bytes(appended_bytes), bytes as u64, PIECE_BYTES);
@@ -74,5 +76,11 @@ mod tests {
             assert_eq!(is_falling_behind, expected, "{consumed} of {produced}, in {reading_ms} ms");
         }
         assert!(!catch_up.is_expired(now_ms + 5_000) && catch_up.is_expired(now_ms + 20_000));
+    }
+
+    #[test]
+    fn one_slow_lookup_is_no_backlog() {
+        let is_falling_behind = |bytes| CatchUp::default().on_response(1_000, 1_000, bytes, 100_000_000);
+        assert_eq!([1 << 20, 50 << 20].map(is_falling_behind), [false, true]);
     }
 }
