@@ -24,7 +24,7 @@ fn start() -> Cluster {
     Cluster::start_with(3, &["replica.lag.time.max.ms=30000", "ringlog.demotion.enable=false"])
 }
 
-fn create(cluster: &Cluster, name: &str, replicas: &[i32], min_isr: &str) {
+pub(crate) fn create(cluster: &Cluster, name: &str, replicas: &[i32], min_isr: &str) {
     let mut request =
         create_topic(name, -1, &[("segment.bytes", "1048576"), ("min.insync.replicas", min_isr)]);
     let brokers = replicas.iter().copied().map(BrokerId).collect();
@@ -34,7 +34,7 @@ fn create(cluster: &Cluster, name: &str, replicas: &[i32], min_isr: &str) {
 }
 
 /// Waits for a running leader with an ISR of this size.
-fn leader(cluster: &Cluster, name: &str, in_sync: usize) -> i32 {
+pub(crate) fn leader(cluster: &Cluster, name: &str, in_sync: usize) -> i32 {
     let mut found = (0, Vec::new());
     eventually("a running broker leads", || {
         found = state(cluster, cluster.ids()[0], name);

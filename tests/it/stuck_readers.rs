@@ -1,5 +1,7 @@
 //! A consumer that does not read, or a file that cannot be read, delays no other client.
 
+mod replaced;
+
 use crate::replication::{addresses, append, replicated, whole};
 use bytes::Bytes;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
