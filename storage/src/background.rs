@@ -84,6 +84,7 @@ pub struct Debt(pub u8);
 impl Debt {
     pub const NONE: Debt = Debt(0);
     pub const FULL: Debt = Debt(u8::MAX);
+    const DOUBLINGS: f64 = 6.0;
 
     /// No debt while `value` is at most `from`, rising linearly to full debt at `to`.
     #[inline]
@@ -102,5 +103,11 @@ impl Debt {
     #[must_use]
     pub fn ratio(self) -> f64 {
         f64::from(self.0) / f64::from(u8::MAX)
+    }
+
+    /// The factor by which work with this debt may take more than without: from 1 to 64.
+    #[must_use]
+    pub fn factor(self) -> f64 {
+        (Debt::DOUBLINGS * self.ratio()).exp2()
     }
 }

@@ -4,7 +4,7 @@
 use crate::rng::Rng;
 use crate::traffic::checked;
 use ringlog_machine::base::io::{
-    Governor, PERIOD_NS, REQUEST_BYTES, Totals, Turns, Window, operations, queued_ns,
+    Governor, Model, PERIOD_NS, REQUEST_BYTES, Totals, Turns, Window, operations, queued_ns,
 };
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, Checked};
@@ -45,6 +45,7 @@ struct Host {
     meter: Meter,
     /// In the order of their completion: its time, the shard, and the write's start and size.
     writes: VecDeque<(u64, usize, Write, u64, u64)>,
+    model: Model,
     governor: Governor,
     window: Window<usize>,
     totals: Totals,
@@ -97,6 +98,7 @@ impl Host {
             shards: all,
             meter: Meter::new(limits),
             writes: VecDeque::new(),
+            model: Model::default(),
             governor: Governor::new(shards, WAL.commits_in_flight),
             window: Window::default(),
             totals: Totals::default(),
@@ -151,7 +153,7 @@ impl Host {
         {
             self.now_ns = done_ns;
             let previous_ns = std::mem::replace(&mut self.last_completion_ns, done_ns);
-            self.totals.queued_ns += queued_ns(began_ns, done_ns, previous_ns, self.governor.latency_ns());
+            self.totals.queued_ns += queued_ns(began_ns, done_ns, previous_ns, self.model.latency_ns());
             self.totals.bytes += bytes;
             self.totals.written_bytes += bytes;
             self.totals.operations += operations(bytes);
@@ -195,7 +197,7 @@ impl Host {
         self.totals.appends.logged = all().map(|it| it.logged).sum();
         self.totals.appends.passed = all().map(|it| it.passed).sum();
         let was_gathering = self.governor.headroom().is_gathering;
-        self.governor.observe(self.now_ns, self.totals, self.fastest_commit_ns.take());
+        self.governor.observe(&mut self.model, self.now_ns, self.totals, self.fastest_commit_ns.take());
         self.changes += usize::from(self.governor.headroom().is_gathering != was_gathering);
         let policy = self.governor.policy();
         self.window.resize(policy.window);
@@ -278,7 +280,7 @@ fn a_load_that_begins_with_large_commits_is_seen_to_saturate_the_drive() {
     let large = batch(16_000);
     (0..60).for_each(|index| host.append(index % 32, &large));
     host.produce((32, 16_000), 2.0 * RATE, 2, |_| {});
-    assert!(host.governor.headroom().is_gathering && host.governor.latency_ns() <= 1_000_000);
+    assert!(host.governor.headroom().is_gathering && host.model.latency_ns() <= 1_000_000);
 }
 
 /// Each partition has only one batch in flight, so no run grows.

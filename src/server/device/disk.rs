@@ -6,7 +6,7 @@
 use super::{Device, ReadWatch, Trash, Turn};
 use crate::host::syscalls;
 use ringlog_machine::base::io::Operation;
-use ringlog_machine::base::io::trash::LARGE_FILE_BYTES;
+use ringlog_machine::base::io::trash::large_file_bytes;
 use ringlog_storage::background::Class;
 use ringlog_storage::disk::{
     Disk, Entry, File, Open, Pipe, block_ceil, parent, sync_failed, truncation_step,
@@ -117,7 +117,7 @@ impl Disk for ScheduledDisk {
 
     fn remove_file(&self, path: &str) -> io::Result<()> {
         // A thread without a class cannot wait for a turn, so it leaves small files to the trash too.
-        let bytes_min = if CLASS.get().is_none() && self.device.is_busy() { 1 } else { LARGE_FILE_BYTES };
+        let bytes_min = if CLASS.get().is_none() && self.device.is_busy() { 1 } else { large_file_bytes() };
         if self.trash.take(path, bytes_min) {
             return Ok(());
         }

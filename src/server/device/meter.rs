@@ -4,7 +4,7 @@
 
 use super::Padded;
 use ringlog_machine::base::io::{
-    Governor, Headroom, PERIOD_NS, REQUEST_BYTES, Received, Totals, Window, operations, queued_ns,
+    Governor, Headroom, PERIOD_NS, REQUEST_BYTES, Received, Scheduler, Totals, Window, operations, queued_ns,
 };
 use ringlog_storage::store::{AppendTotals, Pace, VolumeIx};
 use std::sync::atomic::AtomicU64;
@@ -139,20 +139,27 @@ impl Meter {
     }
 
     /// Ends the period if that is due. Returns when the last one ended; the [`pace`](Self::pace) changes only then.
-    pub fn observe(&self, now_ns: u64, commits_in_flight: usize) -> u64 {
+    pub(super) fn observe<T>(
+        &self,
+        scheduler: &Mutex<Scheduler<T>>,
+        now_ns: u64,
+        commits_in_flight: usize,
+    ) -> u64 {
         let is_due = || now_ns >= self.observed_ns.load(Relaxed) + PERIOD_NS;
         if is_due()
             && let Ok(mut state) = self.state.try_lock()
             && is_due()
+            && let Ok(mut scheduler) = scheduler.try_lock()
         {
             let State { governor, window, earlier_bytes_per_s } = &mut *state;
             let governor =
                 governor.get_or_insert_with(|| Governor::new(self.shards.len(), commits_in_flight));
             earlier_bytes_per_s.take().into_iter().for_each(|rate| governor.resume(rate));
             let fastest = self.shards.iter().map(|counts| counts.fastest_commit_ns.swap(0, Relaxed));
-            governor.observe(now_ns, self.totals(), fastest.filter(|ns| *ns > 0).min());
+            let model = scheduler.model_mut();
+            governor.observe(model, now_ns, self.totals(), fastest.filter(|ns| *ns > 0).min());
             window.resize(governor.policy().window);
-            self.latency_ns.store(governor.latency_ns(), Relaxed);
+            self.latency_ns.store(model.latency_ns(), Relaxed);
             self.appended_bytes_per_s.store(governor.headroom().produce_bytes_per_second, Relaxed);
             self.observed_ns.store(now_ns, Relaxed);
         }

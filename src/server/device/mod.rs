@@ -108,6 +108,11 @@ impl Device {
         }
     }
 
+    /// [`Meter::observe`], with the scheduler's model of the drive.
+    pub(crate) fn observe(&self, now_ns: u64, commits_in_flight: usize) -> u64 {
+        self.meter.observe(&self.scheduler, now_ns, commits_in_flight)
+    }
+
     /// A shard submits a commit or a direct write.
     pub fn begin_foreground(&self, shard: usize) {
         self.shards[shard].writes.fetch_add(1, Relaxed);

@@ -9,10 +9,10 @@ use super::Device;
 use crate::clock::{monotonic_ms, monotonic_ns};
 use crate::host::syscalls;
 use crate::logging;
-use ringlog_machine::base::io::Operation;
 use ringlog_machine::base::io::trash::{
-    CHECK_INTERVAL_MS, LARGE_FILE_BYTES, Outcome, Step, Task, TrashQueue, bytes_max, pause_ns, step_bytes_max,
+    Outcome, Step, Task, TrashQueue, bytes_max, large_file_bytes, pause_ns, step_bytes_max,
 };
+use ringlog_machine::base::io::{Operation, PERIOD_NS};
 use ringlog_storage::background::{Class, Debt};
 use ringlog_storage::disk::{Disk, File, Open, block_ceil, is_full, parent, sync_failed, truncation_step};
 use ringlog_storage::layout::TRASH;
@@ -154,7 +154,7 @@ impl Trash {
     /// [`Disk::rename`]. A large file that it replaces is linked into the trash first, so the rename stays atomic.
     pub(super) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let link = |id| fs::hard_link(self.root.join(to), self.root.join(trash_path(parent(to), id)));
-        let linked = self.admit(to, LARGE_FILE_BYTES).filter(|(id, _)| link(*id).is_ok());
+        let linked = self.admit(to, large_file_bytes()).filter(|(id, _)| link(*id).is_ok());
         let renamed = self.with_space(|| self.disk.rename(from, to));
         if let Some((id, bytes)) = linked {
             // After a failure the file is still live. Without bytes, it is only unlinked.
@@ -195,7 +195,7 @@ impl Trash {
             if let Some(task) = queue.next_task(monotonic_ms()) {
                 return Some(task);
             }
-            let timeout = queue.oldest().map_or(Duration::MAX, |_| Duration::from_millis(CHECK_INTERVAL_MS));
+            let timeout = queue.oldest().map_or(Duration::MAX, |_| Duration::from_nanos(PERIOD_NS));
             queue = self.changed.wait_timeout(queue, timeout).unwrap_or_else(PoisonError::into_inner).0;
         }
         None

@@ -139,7 +139,7 @@ impl Fetches {
             bytes,
             appended_bytes_per_s,
         ) {
-            self.behind_until_ms.update(|until_ms| until_ms.max(now_ms + reading_ms + CatchUp::LIFETIME_MS));
+            self.behind_until_ms.update(|until_ms| until_ms.max(now_ms + CatchUp::lifetime_ms(reading_ms)));
         }
     }
 

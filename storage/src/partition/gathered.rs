@@ -17,10 +17,8 @@ use crate::wal::writer::{CommitBuffer, WalWriter};
 use crate::wal::{Frame, Lsn};
 use std::ops::Range;
 
-/// A partition is quiet while it has less than this fraction of its volume's bytes...
+/// A partition is quiet while it has less than this fraction of its volume's bytes, apart from bursts too small to go direct.
 const QUIET_PART: u64 = 512;
-/// ... apart from bursts of this size.
-const QUIET_BURST_BYTES: u64 = super::DIRECT_BATCH_BYTES_MIN;
 
 #[derive(Default)]
 pub(crate) struct Gathered {
@@ -35,8 +33,8 @@ impl Gathered {
     /// Counts a batch. Returns whether the partition is too quiet to gather a run. `volume_bytes` were appended to all logs.
     pub fn is_quiet_with(&mut self, size: u64, volume_bytes: u64) -> bool {
         let level = self.busy_until.saturating_sub(volume_bytes) + size * QUIET_PART;
-        self.busy_until = volume_bytes + level.min(4 * QUIET_BURST_BYTES * QUIET_PART);
-        level < QUIET_BURST_BYTES * QUIET_PART
+        self.busy_until = volume_bytes + level.min(4 * super::DIRECT_BATCH_BYTES_MIN * QUIET_PART);
+        level < super::DIRECT_BATCH_BYTES_MIN * QUIET_PART
     }
 }
 

@@ -14,10 +14,9 @@ use std::collections::VecDeque;
 
 /// Bytes of one partition that an urgent job writes at most.
 const WRITE_BYTES_MAX: u64 = 4 << 20;
-/// Other jobs write this many units at most. A direct write of the same segment has to wait for the whole job.
+/// Other jobs, and those for several segments, write this many units at most. A direct write of the same segment has to wait
+/// for the whole job.
 const JOB_UNITS: u64 = 4;
-/// Bytes that one job writes to several segments at most.
-const TOGETHER_BYTES_MAX: u64 = 1 << 20;
 
 /// An outstanding write to one segment.
 pub(super) struct Write {
@@ -98,11 +97,11 @@ impl Flushes {
             let Some(most) = self.allowance(jobs, pressure, lags(jobs) || are_many || is_awaited) else {
                 break;
             };
-            start_next(&mut self.due, logs, jobs, scans, most, pressure);
+            start_next(&mut self.due, logs, jobs, scans, (most, self.job_bytes), pressure);
         }
         while !self.captured.is_empty() {
             let Some(most) = self.allowance(jobs, pressure, lags(jobs)) else { break };
-            start_next(&mut self.captured, logs, jobs, scans, most, pressure);
+            start_next(&mut self.captured, logs, jobs, scans, (most, self.job_bytes), pressure);
         }
     }
 
@@ -125,13 +124,13 @@ fn is_urgent(log: &PartitionLog) -> bool {
 }
 
 /// Starts a queue's next job: a seal, an index, or writes of `most` bytes at most. Small
-/// writes of several partitions are one job, because every job wakes a helper thread, and then the shard.
+/// writes of several partitions are one job of up to `together_bytes`, because every job wakes a helper thread, and then the shard.
 fn start_next(
     queue: &mut VecDeque<PartitionIx>,
     logs: &mut Logs,
     jobs: &mut Jobs,
     scans: &mut IndexScans,
-    most: u64,
+    (most, together_bytes): (u64, u64),
     pressure: &Pressure,
 ) {
     let (mut writes, mut out, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -139,7 +138,7 @@ fn start_next(
         let Some(log) = logs.get_mut(ix) else { continue };
         let more = log.unwritten();
         let has_runs = pressure.is_gathering && log.direct.has_share;
-        let fits = more > 0 && bytes + more <= most.min(TOGETHER_BYTES_MAX) && !has_runs;
+        let fits = more > 0 && bytes + more <= together_bytes && !has_runs;
         if !writes.is_empty() && !fits && log.wants_flush() {
             queue.push_front(ix);
             break;

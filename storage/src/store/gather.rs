@@ -7,15 +7,13 @@
 //! A direct run costs the drive an operation, and a logged one its bytes a second time. A drive limits bytes and operations
 //! separately, so the best mix uses up both: the threshold for direct runs rises while operations are ahead of bytes.
 
-use super::{DIRECT_RUN_BYTES, PartitionIx};
+use super::{DIRECT_RUN_BYTES, DIRECT_WRITES_MAX, PartitionIx};
 use crate::partition::DIRECT_BATCH_BYTES_MIN;
 use crate::wal::writer::{CommitBuffer, WalWriter};
 use std::collections::VecDeque;
 
 /// Direct runs in one turn. Two turns then fit into the direct writes that may be in progress.
 pub const TURN_RUNS_MAX: u64 = 16;
-/// The threshold moves from its middle to either end when bytes or operations get ahead by this many operations.
-const BALANCE_OPERATIONS: i64 = 32;
 /// This part of a log's unwritten bytes lowers its threshold. Under a regular load the same logs would otherwise be logged in
 /// every round, and their large writes would come all at once.
 const CARRIED_PART: u64 = 4;
@@ -64,7 +62,8 @@ pub(super) struct Gather {
     pace: Pace,
     /// Logs with gathered batches, oldest first. An entry is stale if its log has had to write them out of turn.
     pub queue: VecDeque<PartitionIx>,
-    /// By how much the drive's time for bytes is ahead of its time for operations, in bytes.
+    /// By how much the drive's time for bytes is ahead of its time for operations, in bytes. The threshold reaches either
+    /// end when one is ahead by all the direct writes that may be in progress.
     balance: i64,
     /// For each turn that may be in flight, the number of the first commit after it.
     turns: VecDeque<u64>,
@@ -86,7 +85,7 @@ impl Gather {
     pub fn direct_bytes_min(&self, carried_bytes: u64) -> u64 {
         let Some(size) = self.pace.gathering else { return DIRECT_RUN_BYTES };
         let threshold = size.operation_bytes.cast_signed()
-            - self.balance / BALANCE_OPERATIONS
+            - self.balance / DIRECT_WRITES_MAX as i64
             - (carried_bytes / CARRIED_PART).cast_signed();
         threshold.clamp(DIRECT_BATCH_BYTES_MIN.cast_signed(), DIRECT_RUN_BYTES.cast_signed()).cast_unsigned()
     }
@@ -95,7 +94,7 @@ impl Gather {
     pub fn charge(&mut self, bytes: u64, is_direct: bool) {
         let operation = self.pace.gathering.map_or(0, |size| size.operation_bytes.cast_signed());
         let change = if is_direct { bytes.cast_signed() - operation } else { 2 * bytes.cast_signed() };
-        let most = BALANCE_OPERATIONS * operation;
+        let most = DIRECT_WRITES_MAX as i64 * operation;
         self.balance = (self.balance + change).clamp(-most, most);
     }
 

@@ -13,7 +13,7 @@ use crate::rng::Rng;
 use crate::seeds::{self, Simulated};
 use device::Model;
 use host::{CAPACITY_BYTES, Commits, Host};
-use ringlog_machine::base::io::{DEBT_DOUBLINGS, IDLE_AFTER_NS, Operation, SLICE_NS_MIN};
+use ringlog_machine::base::io::{IDLE_AFTER_NS, Operation, SLICE_NS_MIN};
 use ringlog_storage::background::{Class, Debt};
 
 /// Commits in which the scheduler's estimates settle.
@@ -101,7 +101,7 @@ fn check_waits(host: &mut Host, round_ns: u64, class: Class, debt: Debt) {
     let smallest = [Operation::Read, Operation::Write, Operation::Free]
         .map(|operation| model.time_ns(operation, operation.piece_bytes().0));
     let slice_ns = smallest.into_iter().fold(round_ns.max(SLICE_NS_MIN), u64::max);
-    let limit_ns = slice_ns as f64 * (DEBT_DOUBLINGS * debt.ratio()).exp2();
+    let limit_ns = slice_ns as f64 * debt.factor();
     // A commit's flush can overtake that of a piece and pay for it, so the scheduler underestimates writes.
     let limit_ns = if model.channels > 1 && model.has_cache { 2.0 * limit_ns } else { limit_ns };
     host.ahead_ns.sort_unstable();

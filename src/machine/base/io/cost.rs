@@ -1,9 +1,11 @@
-//! How long the device takes for an operation.
+//! The kinds of operations, and the time that one takes.
 
 use ringlog_storage::disk::block_floor;
 
 /// The fixed cost of a request, as the bytes that would take as long. So only commits up to this size show the drive's latency.
 pub const REQUEST_BYTES: u64 = 32 << 10;
+/// The speed that is assumed at first: that of a slow SSD.
+const INITIAL_BYTES_PER_S: f64 = 350e6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
@@ -33,9 +35,16 @@ pub(super) struct Cost {
     ns_per_mib: u64,
 }
 
+impl Default for Cost {
+    fn default() -> Cost {
+        Cost::at(INITIAL_BYTES_PER_S)
+    }
+}
+
 impl Cost {
-    /// That of a slow SSD.
-    pub const INITIAL: Cost = Cost { ns_per_mib: 3_000_000 };
+    pub fn at(bytes_per_s: f64) -> Cost {
+        Cost { ns_per_mib: ((1e9 * f64::from(1 << 20) / bytes_per_s) as u64).max(1) }
+    }
 
     pub fn time_ns(self, bytes: u64) -> u64 {
         charged(bytes).saturating_mul(self.ns_per_mib) >> 20

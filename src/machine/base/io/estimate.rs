@@ -8,14 +8,11 @@
 //! A limit shows only when it is reached, so the estimate of an earlier process starts out as the second. That one is
 //! forgotten once the load is well above it, or reaches it without gathering.
 
-use super::limits::{REFUTING_FACTOR, Rates};
+use super::model::{HEAVY, NEAR, NOTABLE, REACHED};
+use super::rates::Rates;
 
 /// The bytes that a saturated drive writes per byte of gathered batches: with their frames, and the file system's journal.
 const GATHERED_COST: f64 = 1.1;
-/// A load has reached a rate at this share of it.
-const REACHED_SHARE: f64 = 0.95;
-/// A load shows its own cost from this share of the limit on writes.
-const HEAVY_SHARE: f64 = 0.7;
 
 #[derive(Debug, Default)]
 pub(super) struct Estimate {
@@ -32,21 +29,21 @@ impl Estimate {
         is_gathering: bool,
     ) {
         // A follower that catches up shows nothing about the producers' windows.
-        if average.received <= average.appended / 10.0 {
+        if average.received <= NOTABLE * average.appended {
             return;
         }
         let are_full = average.received_with_full_window > average.received / 2.0;
         // With replicas, the slowest drive of the cluster holds the producers back, and this one need never saturate.
-        let used = write_limit.map(|limit| average.written_bytes / limit).filter(|used| *used >= HEAVY_SHARE);
+        let used = write_limit.map(|limit| average.written_bytes / limit).filter(|used| *used >= HEAVY);
         // Appends explain two writes of each byte. More are those of compaction or a move.
         let are_own_writes = average.written_bytes <= 2.0 * GATHERED_COST * average.appended;
         // At the start of a saturation, the average is too low.
-        if limited.is_some_and(|rate| average.appended >= REACHED_SHARE * rate) {
+        if limited.is_some_and(|rate| average.appended >= REACHED * rate) {
             self.observed = are_full.then_some(average.appended);
         } else if let Some(used) = used.filter(|_| are_full && are_own_writes) {
             self.observed = Some(average.appended / used.min(1.0));
         }
-        let refuting_share = if is_gathering { REFUTING_FACTOR } else { REACHED_SHARE };
+        let refuting_share = if is_gathering { 1.0 / NEAR } else { REACHED };
         self.observed.take_if(|rate| average.appended > refuting_share * *rate);
     }
 

@@ -3,17 +3,31 @@
 //!
 //! Debt for the lag alone would hold the lag constant. So such work owes [more](due_bytes) than the producers append. Work
 //! that sets its own rate moves that much. Work that waits for a drive keeps a [`Shortfall`], which gives it debt.
+//!
+//! Compaction and deletion get their work a segment at a time. They have debt once their backlog [grows](growth_debt).
 
 use ringlog_storage::background::Debt;
 
-/// Debt rises over this range of owed pieces.
+/// Producers count as active for this long after a write, and their rate is measured over this time.
+pub const WINDOW_MS: u64 = 1_000;
+/// The size of a piece of a backlog. Producers' records wait for one piece on the network and at a disk.
+pub const PIECE_BYTES: u64 = 256 << 10;
+/// Debt rises over this range of owed pieces...
 const OWED_PIECES: (u64, u64) = (8, 64);
+/// ... and over this range of a backlog's growth. By default, a segment has 1 GiB.
+const GROWTH_BYTES: (u64, u64) = (2 << 30, 8 << 30);
 
 /// The bytes that are due while producers append `appended_bytes`. The same holds for rates.
 #[must_use]
 #[inline]
 pub fn due_bytes(appended_bytes: u64) -> u64 {
     appended_bytes.saturating_add(appended_bytes / 2)
+}
+
+/// The debt of work whose backlog is this much larger than at its smallest. A large backlog that shrinks is no debt.
+#[must_use]
+pub fn growth_debt(grown_bytes: u64) -> Debt {
+    Debt::between(grown_bytes, GROWTH_BYTES.0, GROWTH_BYTES.1)
 }
 
 /// The bytes by which work that moves them in pieces is behind. A lead does not count, and neither does more than full debt.

@@ -16,23 +16,18 @@
 //! its [`policy`](Governor::policy), and the drive's [`Window`](super::Window) the size.
 
 use super::estimate::Estimate;
-use super::limits::{Limit, Limits, Rates, Totals, UNQUEUED_NS_MIN};
+use super::gain;
+use super::model::{HEAVY, Limit, Model, NEAR, NOTABLE, REACHED};
+use super::rates::{Rates, Totals, UNQUEUED_NS_MIN};
 use ringlog_storage::store::{DIRECT_RUN_BYTES, Pace, TURN_RUNS_MAX, TurnSize};
 use ringlog_storage::wal::writer::COMMIT_BYTES;
 use serde::{Deserialize, Serialize};
 
 /// The time between two observations.
 pub const PERIOD_NS: u64 = 200_000_000;
-const SECOND_NS: u64 = 1_000_000_000;
-/// Gathering begins above the first share of the limit on bytes, and may end below the second.
-const GATHERING_SHARES: (f64, f64) = (0.8, 0.7);
-/// It also begins for readers with debt who get less than this multiple of the logged bytes, which it would free for them...
-const READERS_PER_LOGGED: f64 = 2.0;
-/// ... if the drive queues for this share of the time. Otherwise it is not the drive that limits them.
-const READERS_QUEUED_SHARE: f64 = 0.1;
 /// The load must fit for the first of these times. That doubles, up to the second, whenever gathering begins again soon.
-const HOLD_NS: (u64, u64) = (SECOND_NS, 640 * SECOND_NS);
-/// A saturation lasts if this many more periods were saturated than not.
+const HOLD_NS: (u64, u64) = (1_000_000_000, 640_000_000_000);
+/// A saturation lasts if this many more periods were saturated than not. Averages are over twice as many.
 const LASTING_PERIODS: u32 = 7;
 /// The limit that it has shown is relied on for this many hold times. Gathering begins soon if it does within as many.
 const TRUSTED_HOLDS: u64 = 20;
@@ -44,10 +39,6 @@ const TURNS_MIN: usize = 2;
 /// An operation is weighted as a share of the ratio of the two limits. That share rises by the first number in a period at
 /// the limit on operations, and falls by the second at that on bytes.
 const OPERATION_WEIGHT_STEPS: (f64, f64) = (0.1, 0.05);
-/// A crowded window grows below the first share of the limit on operations, and shrinks above the second.
-const CROWDED_SHARES: (f64, f64) = (0.85, 0.95);
-/// The reported rates are averages over about this many periods.
-const REPORTED_PERIODS: f64 = 15.0;
 
 /// How the shards write to a drive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,26 +89,24 @@ impl Gathering {
         let (limit, is_soon) = (limit.filter(|_| is_recent(self.saturated_ns)), is_recent(self.ended_ns));
         let exceeds =
             |bytes: f64, share: f64| limit.is_some_and(|limit| bytes + rates.indebted_bytes > share * limit);
-        let (begin_share, end_share) = GATHERING_SHARES;
         // Gathering saves nothing if little is logged.
-        let is_logging = limit.is_some_and(|limit| rates.logged > limit / 10.0);
+        let is_logging = limit.is_some_and(|limit| rates.logged > NOTABLE * limit);
         // Producers that wait for a saturated drive show less than their load.
         let is_limiting = self.saturated_periods == LASTING_PERIODS
-            && limit.is_some_and(|limit| rates.appended > limit / 10.0);
+            && limit.is_some_and(|limit| rates.appended > NOTABLE * limit);
         // The scheduler lets readers wait instead of commits, so a drive that they use up need not look saturated.
+        // Without any queue, it is not the drive that limits them.
         let has_readers = rates.awaited_bytes > 0.0;
         let starves_readers = has_readers
-            && rates.awaited_bytes < READERS_PER_LOGGED * rates.logged
-            && rates.queued_share >= READERS_QUEUED_SHARE;
+            && rates.awaited_bytes < gain::due_bytes(rates.logged as u64) as f64
+            && rates.queued_share >= NOTABLE;
         match self.needed_ns {
-            None if exceeds(rates.appended + rates.logged, begin_share) && is_logging => {
+            None if exceeds(rates.appended + rates.logged, NEAR) && is_logging => {
                 self.hold_ns = if is_soon { HOLD_NS.1.min(2 * self.hold_ns) } else { HOLD_NS.0 };
                 self.needed_ns = Some(now_ns);
             }
             None if starves_readers => self.needed_ns = Some(now_ns),
-            Some(_) if has_readers || exceeds(2.0 * rates.appended, end_share) => {
-                self.needed_ns = Some(now_ns)
-            }
+            Some(_) if has_readers || exceeds(2.0 * rates.appended, HEAVY) => self.needed_ns = Some(now_ns),
             Some(needed_ns) if now_ns >= needed_ns + self.hold_ns && !is_limiting => {
                 (self.needed_ns, self.ended_ns) = (None, Some(now_ns))
             }
@@ -134,9 +123,6 @@ pub struct Governor {
     /// The rates of the last period, and their moving average.
     previous: Rates,
     average: Rates,
-    /// The time of the fastest recent small commit; 0 before the first.
-    latency_ns: u64,
-    limits: Limits,
     /// The highest rate of operations so far may be far below the drive's limit. So they count as free for as long as
     /// bytes run out first.
     operation_weight: f64,
@@ -144,6 +130,9 @@ pub struct Governor {
     /// The window for all commits, while the drive is crowded.
     crowded: Option<usize>,
     estimate: Estimate,
+    /// The results of the last observation.
+    policy: Policy,
+    headroom: Headroom,
 }
 
 impl Governor {
@@ -155,76 +144,92 @@ impl Governor {
             last: None,
             previous: Rates::default(),
             average: Rates::default(),
-            latency_ns: 0,
-            limits: Limits::default(),
             operation_weight: 0.0,
             gathering: Gathering { hold_ns: HOLD_NS.0, ..Gathering::default() },
             crowded: None,
             estimate: Estimate::default(),
+            policy: Policy { pace: Pace::default(), window: usize::MAX },
+            headroom: Headroom::default(),
         }
     }
 
     /// Takes over the [estimate](Headroom::produce_bytes_per_second_max) of an earlier process.
     pub fn resume(&mut self, produce_bytes_per_second_max: u64) {
         self.estimate.observed = Some(produce_bytes_per_second_max as f64);
+        self.headroom.produce_bytes_per_second_max = Some(produce_bytes_per_second_max);
     }
 
     /// `fastest_commit_ns` is of the [small](super::REQUEST_BYTES) commits since the last call, if there were any.
-    pub fn observe(&mut self, now_ns: u64, totals: Totals, fastest_commit_ns: Option<u64>) {
+    pub fn observe(
+        &mut self,
+        model: &mut Model,
+        now_ns: u64,
+        totals: Totals,
+        fastest_commit_ns: Option<u64>,
+    ) {
         let Some((last_ns, before)) = self.last.replace((now_ns, totals)) else { return };
         assert!(now_ns > last_ns, "a period has a length");
         let rates = Rates::between(&before, &totals, now_ns - last_ns);
         // Large operations complete in lumps, so a rate counts only if two periods in a row have reached it.
         let sustained = rates.zip(&std::mem::replace(&mut self.previous, rates), f64::min);
-        self.average = self.average.zip(&rates, |old, new| old + (new - old) / REPORTED_PERIODS);
+        self.average =
+            self.average.zip(&rates, |old, new| old + (new - old) / f64::from(2 * LASTING_PERIODS));
         if let Some(fastest_ns) = fastest_commit_ns {
-            // The latency of a drive can rise, but queueing must not pass for that.
-            let may_rise = !rates.is_saturated() && !self.policy().pace.has_turns();
-            let first_ns = if rates.is_saturated() { UNQUEUED_NS_MIN } else { fastest_ns };
-            let known_ns = if self.latency_ns == 0 { first_ns } else { self.latency_ns };
-            self.latency_ns = fastest_ns.min(known_ns + if may_rise { known_ns / 32 } else { 0 });
+            model.record_commit(fastest_ns, &rates, self.policy.pace.has_turns());
         }
-        let limit = self.limits.observe(&sustained);
+        let limit = model.observe(&sustained);
         let step = match limit {
             Some(Limit::Operations) => OPERATION_WEIGHT_STEPS.0,
             Some(Limit::Bytes) => -OPERATION_WEIGHT_STEPS.1,
-            None if self.limits.has_more_bytes_than_operations(&sustained) => OPERATION_WEIGHT_STEPS.0,
+            None if model.has_more_bytes_than_operations(&sustained) => OPERATION_WEIGHT_STEPS.0,
             None => 0.0,
         };
         self.operation_weight = (self.operation_weight + step).clamp(0.0, 1.0);
         // The peak may stem from a burst. Large operations at a limit show what the drive takes now.
         let is_shown = limit.is_some() && sustained.has_large_operations();
-        let bytes_per_s = if is_shown { Some(sustained.bytes) } else { self.limits.bytes.limit() };
+        let bytes_per_s = if is_shown { Some(sustained.bytes) } else { model.bytes.limit() };
         self.gathering.observe(now_ns, &sustained, bytes_per_s);
         // Beside a backlog read, the producers' rate says nothing about the drive.
         let is_limiting = self.gathering.needed_ns == Some(now_ns)
             && self.gathering.saturated_periods == LASTING_PERIODS
-            && self.average.indebted_bytes < self.average.appended / 10.0;
+            && self.average.indebted_bytes < NOTABLE * self.average.appended;
         let is_gathering = self.gathering.needed_ns.is_some();
         let limited = is_limiting.then_some(sustained.appended);
-        self.estimate.observe(&self.average, limited, self.limits.written_bytes.limit(), is_gathering);
+        self.estimate.observe(&self.average, limited, model.written_bytes.limit(), is_gathering);
         self.crowded = match self.crowded {
-            Some(window) => self.resized(window, &rates),
-            None => self.first_window(limit, &sustained),
+            Some(window) => self.resized(model, window, &rates),
+            None => self.first_window(model, limit, &sustained),
         };
+        (self.policy, self.headroom) = (self.next_policy(model), self.next_headroom(model));
+    }
+
+    #[must_use]
+    pub fn policy(&self) -> Policy {
+        self.policy
+    }
+
+    #[must_use]
+    pub fn headroom(&self) -> Headroom {
+        self.headroom
     }
 
     /// The window for a drive that has become crowded: twice the commits that keep it busy.
-    fn first_window(&self, limit: Option<Limit>, rates: &Rates) -> Option<usize> {
+    fn first_window(&self, model: &Model, limit: Option<Limit>, rates: &Rates) -> Option<usize> {
         let is_crowded = limit == Some(Limit::Operations)
             && rates.commits > rates.operations / 2.0
             && rates.commits_in_flight > self.commits_max.0 as f64;
-        is_crowded
-            .then(|| ((2.0 * rates.operations * self.latency_ns as f64 / 1e9).ceil() as usize).max(TURNS_MIN))
+        is_crowded.then(|| {
+            ((2.0 * rates.operations * model.latency_ns() as f64 / 1e9).ceil() as usize).max(TURNS_MIN)
+        })
     }
 
     /// The next window of a crowded drive, or `None` once it no longer limits anything. It seeks the smallest one that uses up
     /// the operations. The latency cannot tell: a drive that is crowded from the start has never shown it.
-    fn resized(&self, window: usize, rates: &Rates) -> Option<usize> {
-        let (share, step) = (rates.operations / self.limits.operations.per_s, window.div_ceil(8));
-        let window = if share < CROWDED_SHARES.0 {
+    fn resized(&self, model: &Model, window: usize, rates: &Rates) -> Option<usize> {
+        let (share, step) = (rates.operations / model.operations.per_s, window.div_ceil(8));
+        let window = if share < NEAR {
             window + step
-        } else if share > CROWDED_SHARES.1 {
+        } else if share > REACHED {
             (window - step).max(TURNS_MIN)
         } else {
             window
@@ -232,51 +237,42 @@ impl Governor {
         (window < self.commits_max.1).then_some(window)
     }
 
-    /// The drive's latency without queueing, for [`queued_ns`](super::queued_ns).
-    #[must_use]
-    pub fn latency_ns(&self) -> u64 {
-        self.latency_ns
-    }
-
-    #[must_use]
-    pub fn policy(&self) -> Policy {
+    fn next_policy(&self, model: &Model) -> Policy {
         let commits_take_turns = self.crowded.is_some();
         if self.gathering.needed_ns.is_none() {
             let pace = Pace { gathering: None, commits_take_turns };
             return Policy { pace, window: self.crowded.unwrap_or(usize::MAX) };
         }
-        let bytes_per_s = self.limits.bytes.per_s;
+        let bytes_per_s = model.bytes.per_s;
         // Work with debt, such as the read of a backlog, uses many bytes and few operations.
         let left_bytes_per_s = (bytes_per_s - self.average.indebted_bytes).max(0.0);
-        let operation_bytes = self.operation_weight * left_bytes_per_s / self.limits.operations.per_s;
+        let operation_bytes = self.operation_weight * left_bytes_per_s / model.operations.per_s;
         let operation_bytes = (operation_bytes as u64).min(DIRECT_RUN_BYTES);
-        let turn_ns = TURN_LATENCIES * self.latency_ns.max(UNQUEUED_NS_MIN);
+        let turn_ns = TURN_LATENCIES * model.latency_ns().max(UNQUEUED_NS_MIN);
         let wanted_bytes = (bytes_per_s * turn_ns as f64 / 1e9) as u64;
         let bytes = wanted_bytes.clamp(DIRECT_RUN_BYTES, COMMIT_BYTES as u64);
         // A turn of a fast drive ends at its size or its number of runs, before it has used its time.
         let least_bytes = bytes.min(TURN_RUNS_MAX * operation_bytes.max(DIRECT_RUN_BYTES / 2));
         let window =
             (TURNS_MIN * (wanted_bytes / least_bytes).max(1) as usize).max(self.crowded.unwrap_or(0));
-        let fits_twice =
-            2.0 * self.average.appended < self.limits.written_bytes.limit().unwrap_or(bytes_per_s);
+        let fits_twice = 2.0 * self.average.appended < model.written_bytes.limit().unwrap_or(bytes_per_s);
         let is_for_readers = self.previous.awaited_bytes > 0.0 && fits_twice;
         let size = TurnSize { bytes, operation_bytes, is_for_readers };
         Policy { pace: Pace { gathering: Some(size), commits_take_turns }, window }
     }
 
-    #[must_use]
-    pub fn headroom(&self) -> Headroom {
+    fn next_headroom(&self, model: &Model) -> Headroom {
         let Rates { bytes, operations, written_bytes, appended, passed, .. } = self.average;
         let shares = [
-            self.limits.operations.limit().map(|limit| (operations / limit, Limit::Operations)),
-            self.limits.bytes.limit().map(|limit| (bytes / limit, Limit::Bytes)),
-            self.limits.written_bytes.limit().map(|limit| (written_bytes / limit, Limit::Bytes)),
+            model.operations.limit().map(|limit| (operations / limit, Limit::Operations)),
+            model.bytes.limit().map(|limit| (bytes / limit, Limit::Bytes)),
+            model.written_bytes.limit().map(|limit| (written_bytes / limit, Limit::Bytes)),
         ];
         let highest = shares.into_iter().flatten().max_by(|a, b| a.0.total_cmp(&b.0));
         // Rates decay for ever, and never reach 0.
         let per_appended = |rate: f64| (appended >= 1_000.0).then(|| rate / appended);
         let bytes_per_s_max =
-            self.estimate.bytes_per_s(self.limits.written_bytes.limit(), per_appended(passed).unwrap_or(0.0));
+            self.estimate.bytes_per_s(model.written_bytes.limit(), per_appended(passed).unwrap_or(0.0));
         Headroom {
             used_ratio: highest.map(|(share, _)| share.min(1.0)),
             limit: highest.map(|(_, limit)| limit),
@@ -294,6 +290,7 @@ mod tests {
 
     #[test]
     fn reads_do_not_raise_the_estimate_of_a_drive_that_writes_more_slowly() {
+        let mut model = Model::default();
         let (mut governor, mut totals, mut now_ns) = (Governor::new(1, 4), Totals::default(), 0);
         let estimates_mb =
             [(70, 0), (10, 30), (0, 35), (70, 0), (50, 10)].map(|(read_mb, written_mb): (u64, u64)| {
@@ -305,7 +302,7 @@ mod tests {
                     totals.operations += bytes / if written == 0 { 250_000 } else { 100_000 };
                     totals.queued_ns += PERIOD_NS;
                     now_ns += PERIOD_NS;
-                    governor.observe(now_ns, totals, None);
+                    governor.observe(&mut model, now_ns, totals, None);
                 }
                 governor.headroom().produce_bytes_per_second_max.map(|bytes| bytes / 1_000_000)
             });
@@ -317,6 +314,7 @@ mod tests {
         // MB/s that readers with debt get, percent of the time with a queue, and whether batches are gathered then.
         let phases =
             [(0, 40, false), (40, 5, false), (100, 40, false), (40, 40, true), (100, 5, true), (0, 5, false)];
+        let mut model = Model::default();
         let (mut governor, mut totals, mut now_ns) = (Governor::new(1, 4), Totals::default(), 0);
         for (awaited_mb, queued_percent, is_gathering) in phases {
             for _ in 0..20 {
@@ -330,7 +328,7 @@ mod tests {
                 totals.appends.appended += appended;
                 totals.appends.logged += logged;
                 now_ns += PERIOD_NS;
-                governor.observe(now_ns, totals, None);
+                governor.observe(&mut model, now_ns, totals, None);
             }
             assert_eq!(
                 governor.headroom().is_gathering,
@@ -342,6 +340,7 @@ mod tests {
 
     #[test]
     fn a_saturated_drive_gathers_although_a_burst_has_raised_its_peak() {
+        let mut model = Model::default();
         let (mut governor, mut totals) = (Governor::new(1, 4), Totals::default());
         for period in 0..12 {
             let (bytes, logged) = if period < 8 { (12_000_000, 0) } else { (8_000_000, 4_000_000) };
@@ -350,7 +349,7 @@ mod tests {
             totals.queued_ns += PERIOD_NS;
             totals.appends.appended += logged;
             totals.appends.logged += logged;
-            governor.observe(period * PERIOD_NS, totals, None);
+            governor.observe(&mut model, period * PERIOD_NS, totals, None);
             assert_eq!(governor.headroom().is_gathering, period > 8, "period {period}");
         }
     }

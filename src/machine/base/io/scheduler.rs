@@ -25,8 +25,8 @@
 //! - while requests wait, observe and poll again after each foreground completion from
 //!   [`next_poll_ns`](Scheduler::next_poll_ns) on, and after [`patience_ns`](Scheduler::patience_ns).
 
-use super::Operation;
-use super::cost::{Cost, Sample, charged};
+use super::cost::{Sample, charged};
+use super::{Model, Operation};
 use ringlog_storage::background::{Class, Debt};
 use std::collections::VecDeque;
 
@@ -37,10 +37,8 @@ pub const SLICE_NS_MIN: u64 = 400_000;
 const SLICE_NS_MAX: u64 = 20_000_000;
 /// No class waits longer for a turn, and no overdue piece holds others up for longer.
 pub const PATIENCE_SLICES: u64 = 16;
-/// Full debt doubles a class's limit this many times.
-pub const DEBT_DOUBLINGS: f64 = 6.0;
-/// Searches, uploads and scrubs get this fraction of a slice. They always have a read waiting, so every commit would meet a whole one.
-const SCAN_PART: u64 = 4;
+/// Beside a load, work without debt gets this fraction of the time: consumers' reads, deletion, and the cleaner on a busy core.
+pub const LOADED_PART: u64 = 10;
 /// Compaction's reads get this fraction of the time. While it only collects keys, it would otherwise keep a core busy.
 const COMPACTION_PART: u64 = 2;
 /// Scrubs get this fraction of the time, the smallest of all classes.
@@ -52,7 +50,8 @@ const READ_BYTES_PER_S_MIN: u64 = 128 << 20;
 const READ_LIMIT_MAX: (u64, u64) = (1_792 << 10, 6_000_000);
 /// The shares of clients and of compaction are for this many shards.
 const SHARDS_PER_SHARE: usize = 2;
-/// With spare CPU, concurrent requests divide a limit into this many pieces.
+/// With spare CPU, concurrent requests divide a limit into this many pieces. Beside a load, searches, uploads and scrubs get
+/// only one of them. They always have a read waiting, so every commit would meet a whole limit.
 const OVERLAPPING_PIECES: u64 = 3;
 const CLASSES: usize = Class::ALL.len();
 
@@ -144,8 +143,7 @@ pub struct Scheduler<T> {
     load: Load,
     /// Moving average of the time of a foreground write.
     foreground_ns: u64,
-    /// By operation.
-    costs: [Cost; 4],
+    model: Model,
     waiting: [VecDeque<Waiting<T>>; CLASSES],
     /// When each class was last served, and the id of that piece.
     served: [(u64, u64); CLASSES],
@@ -165,7 +163,7 @@ impl<T> Default for Scheduler<T> {
             now_ns: 0,
             load: Load::default(),
             foreground_ns: SLICE_NS_MIN,
-            costs: [Cost::INITIAL; 4],
+            model: Model::default(),
             waiting: Default::default(),
             served: Default::default(),
             resume_ns: [0; CLASSES],
@@ -178,6 +176,11 @@ impl<T> Default for Scheduler<T> {
 }
 
 impl<T> Scheduler<T> {
+    /// The drive's model, for its [`Governor`](super::Governor).
+    pub fn model_mut(&mut self) -> &mut Model {
+        &mut self.model
+    }
+
     pub fn observe(&mut self, now_ns: u64, load: Load) {
         assert!(now_ns >= self.now_ns, "the clock is monotonic");
         if load.completed_ns != self.load.completed_ns {
@@ -229,7 +232,7 @@ impl<T> Scheduler<T> {
         let at = self.in_flight.iter().position(|piece| piece.id == grant.id).expect("a piece finishes once");
         let piece = self.in_flight.swap_remove(at);
         if let Some(sample) = piece.sample {
-            self.costs[piece.operation as usize].record(sample, took_ns);
+            self.model.record_piece(piece.operation, sample, took_ns);
         }
         if self.load.is_writing {
             self.finished_ns += piece.cost_ns;
@@ -314,17 +317,19 @@ impl<T> Scheduler<T> {
     fn limit_ns(&self, class: Class) -> u64 {
         let limit_ns = self.limit_with(self.load.debt(class));
         match class {
-            Class::Search | Class::Upload | Class::Scrub if !self.load.is_light => limit_ns / SCAN_PART,
+            Class::Search | Class::Upload | Class::Scrub if !self.load.is_light => {
+                limit_ns / OVERLAPPING_PIECES
+            }
             Class::Read => {
                 let (bytes, ns) = READ_LIMIT_MAX;
-                limit_ns.min(self.costs[Operation::Read as usize].time_ns(bytes).max(ns))
+                limit_ns.min(self.model.cost(Operation::Read).time_ns(bytes).max(ns))
             }
             _ => limit_ns,
         }
     }
 
     fn limit_with(&self, debt: Debt) -> u64 {
-        (self.slice_ns() as f64 * (DEBT_DOUBLINGS * debt.ratio()).exp2()) as u64
+        (self.slice_ns() as f64 * debt.factor()) as u64
     }
 
     /// The fraction of the time that such requests get, if they have a share.
@@ -361,14 +366,14 @@ impl<T> Scheduler<T> {
         }
         let is_concurrent = !self.in_flight.is_empty() || self.waiting[request.class as usize].len() > 1;
         let pieces = if is_concurrent && self.load.overlaps(request.class) { OVERLAPPING_PIECES } else { 1 };
-        self.costs[request.operation as usize].bytes_in(self.limit_ns(request.class) / pieces).clamp(min, max)
+        self.model.cost(request.operation).bytes_in(self.limit_ns(request.class) / pieces).clamp(min, max)
     }
 
     /// The bytes and the cost of a request's next piece.
     fn piece(&self, request: &Request) -> (u64, u64) {
         let bytes = request.bytes.min(self.piece_bytes_max(request));
         let charged = if request.operation == Operation::Metadata { 0 } else { bytes };
-        (bytes, self.costs[request.operation as usize].time_ns(charged))
+        (bytes, self.model.cost(request.operation).time_ns(charged))
     }
 
     /// Counts a write. Returns the bytes that it has to flush, once they are half a piece.
@@ -383,7 +388,7 @@ impl<T> Scheduler<T> {
 /// costs the cores several times what reading them costs the device. Unlike a consumer, a search need not outrun the producers.
 fn client_part(class: Class) -> Option<u64> {
     match class {
-        Class::Read => Some(10),
+        Class::Read => Some(LOADED_PART),
         Class::Search => Some(16),
         _ => None,
     }
@@ -469,7 +474,7 @@ mod tests {
         scheduler
             .request(Request { class: Class::Read, operation: Operation::Read, bytes: 4 << 20 }, Class::Read);
         let (_, grant) = scheduler.next_grant().unwrap();
-        assert!(scheduler.costs[Operation::Read as usize].time_ns(grant.bytes) <= READ_LIMIT_MAX.1);
+        assert!(scheduler.model.cost(Operation::Read).time_ns(grant.bytes) <= READ_LIMIT_MAX.1);
     }
 
     #[test]

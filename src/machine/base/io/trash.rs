@@ -11,31 +11,22 @@
 //! Contract of [`TrashQueue`]: [`add`](TrashQueue::add) a file once it is in the trash. Carry out one [`Task`] at a
 //! time, report its [`Outcome`] to [`finish`](TrashQueue::finish), and [pause](pause_ns).
 
-use super::DEBT_DOUBLINGS;
+use super::{LOADED_PART, Operation, PERIOD_NS, gain};
 use ringlog_storage::background::Debt;
 use std::collections::BTreeMap;
 
-/// Freeing a smaller file at once delays a commit no more than one truncation does.
-pub const LARGE_FILE_BYTES: u64 = 512 << 10;
-/// The time between two checks of a file that is in use.
-pub const CHECK_INTERVAL_MS: u64 = 100;
+/// The largest truncation on a busy device without debt. Journaled file systems discard after the sync has returned, so the
+/// scheduler can underestimate the cost.
+const STEP_BYTES: u64 = 1 << 20;
 /// After this long, the last reader frees the file by closing it.
 const READER_WAIT_MS_MAX: u64 = 60_000;
 /// Further files are not taken, so the caller unlinks them.
 const FILES_MAX: usize = 1 << 16;
-/// The largest truncation on a busy device, without debt and at full debt. Journaled file systems discard after the
-/// sync has returned, so the scheduler can underestimate the cost.
-const STEP_BYTES: (u64, u64) = (1 << 20, 64 << 20);
-/// Without debt, the trash uses this fraction of a loaded drive's time. A step takes as long as several turns of a flush, so
-/// equal turns would leave the flushes behind, and their debt would then saturate the drive.
-const LOADED_PART: f64 = 8.0;
 /// Files are freed without pacing to keep this much headroom. It lasts from one sample of the free space to the next.
 const HEADROOM_BYTES_MIN: u64 = 256 << 20;
 /// Files that enter an empty trash within this time are one deletion. Its size does not count as growth.
 const BURST_MS: u64 = 10_000;
-/// Debt rises over this range of growth, which shows that deletion falls behind...
-const DEBT_GROWTH_BYTES: (u64, u64) = (2 << 30, 8 << 30);
-/// ... of the oldest file's age...
+/// Debt rises with the trash's growth, over this range of the oldest file's age...
 const DEBT_AGE_MS: (u64, u64) = (600_000, 3_600_000);
 /// ... and of the trash's percentage of the headroom.
 const DEBT_HEADROOM_PERCENT: (u64, u64) = (50, 90);
@@ -100,7 +91,7 @@ impl TrashQueue {
         if self.files.is_empty() {
             self.burst_end_ms = now_ms + BURST_MS;
         }
-        let step = if bytes < LARGE_FILE_BYTES { Step::Unlink } else { Step::SyncSource };
+        let step = if bytes < large_file_bytes() { Step::Unlink } else { Step::SyncSource };
         let entry = Entry { task: Task { id, source, bytes, step }, added_ms: now_ms, ready_ms: now_ms };
         self.bytes += bytes;
         self.bytes -= self.files.insert(id, entry).map_or(0, |replaced| replaced.task.bytes);
@@ -138,7 +129,7 @@ impl TrashQueue {
             (Step::SyncTrash, Outcome::Done) => task.step = Step::Check,
             (Step::Check, Outcome::Done) => task.step = Step::Truncate,
             (Step::Check, Outcome::InUse) if now_ms < entry.added_ms + READER_WAIT_MS_MAX => {
-                entry.ready_ms = now_ms + CHECK_INTERVAL_MS;
+                entry.ready_ms = now_ms + PERIOD_NS / 1_000_000;
             }
             (Step::Truncate, Outcome::Freed(bytes)) => {
                 task.bytes -= bytes;
@@ -162,7 +153,7 @@ impl TrashQueue {
     pub fn debt(&self, now_ms: u64, headroom: u64) -> Debt {
         let Some(oldest) = self.files.values().next() else { return Debt::NONE };
         let over = |value, (from, to)| Debt::between(value, from, to);
-        over(self.bytes - self.baseline_bytes, DEBT_GROWTH_BYTES)
+        gain::growth_debt(self.bytes - self.baseline_bytes)
             .max(over(now_ms.saturating_sub(oldest.added_ms), DEBT_AGE_MS))
             .max(over(self.bytes * 100 / headroom.max(1), DEBT_HEADROOM_PERCENT))
     }
@@ -174,18 +165,26 @@ pub fn bytes_max(headroom: u64) -> u64 {
     headroom.saturating_sub(HEADROOM_BYTES_MIN)
 }
 
+/// Freeing a smaller file at once delays a commit no more than one truncation does.
+#[must_use]
+pub fn large_file_bytes() -> u64 {
+    Operation::Free.piece_bytes().0
+}
+
 /// The most bytes that one truncation frees.
 #[must_use]
 pub fn step_bytes_max(is_busy: bool, debt: Debt) -> u64 {
-    let (min, max) = STEP_BYTES;
-    if is_busy { min * ((max / min) as f64).powf(debt.ratio()).round() as u64 } else { max }
+    STEP_BYTES * if is_busy { debt } else { Debt::FULL }.factor().round() as u64
 }
 
 /// The pause after a step that took `took_ns`. A stall of the drive does not lengthen it without bound.
+///
+/// A step takes as long as several turns of a flush. So equal turns would leave the flushes behind, and their debt would then
+/// saturate the drive.
 #[must_use]
 pub fn pause_ns(took_ns: u64, is_loaded: bool, debt: Debt) -> u64 {
-    let part = if is_loaded { LOADED_PART / (DEBT_DOUBLINGS * debt.ratio()).exp2() } else { 1.0 };
-    ((took_ns as f64 * (part - 1.0)) as u64).min(CHECK_INTERVAL_MS * 1_000_000)
+    let part = if is_loaded { LOADED_PART as f64 / debt.factor() } else { 1.0 };
+    ((took_ns as f64 * (part - 1.0)) as u64).min(PERIOD_NS)
 }
 
 #[cfg(test)]
@@ -214,7 +213,7 @@ mod tests {
         let steps = [Outcome::Done, Outcome::Done, Outcome::InUse, Outcome::Done]
             .map(|outcome| step(&mut queue, 0, outcome));
         assert_eq!(steps, [(0, Step::SyncSource), (0, Step::SyncTrash), (0, Step::Check), (1, Step::Unlink)]);
-        assert_eq!(queue.next_task(CHECK_INTERVAL_MS - 1), None);
+        assert_eq!(queue.next_task(PERIOD_NS / 1_000_000 - 1), None);
         assert_eq!(step(&mut queue, READER_WAIT_MS_MAX, Outcome::InUse), (0, Step::Check));
         assert_eq!(step(&mut queue, READER_WAIT_MS_MAX, Outcome::Done), (0, Step::Unlink));
         assert_eq!((queue.bytes(), queue.oldest()), (0, None));
@@ -254,11 +253,11 @@ mod tests {
     #[test]
     fn without_debt_deletion_leaves_most_of_a_loaded_drive_to_flushes() {
         for (took_ms, is_loaded, debt, pause_ms) in [
-            (5, true, Debt::NONE, 35),
-            (5, true, Debt(85), 5),
+            (5, true, Debt::NONE, 45),
+            (5, true, Debt(85), 8),
             (5, true, Debt::FULL, 0),
             (5, false, Debt::NONE, 0),
-            (5_000, true, Debt::NONE, 100),
+            (5_000, true, Debt::NONE, 200),
         ] {
             assert_eq!((pause_ns(took_ms * 1_000_000, is_loaded, debt) + 500_000) / 1_000_000, pause_ms);
         }

@@ -4,12 +4,11 @@
 //! So responses are just large enough to carry what is [due](gain) for the broker's writes. Their size changes rarely,
 //! because each decrease discards what was read ahead.
 
-use crate::base::io::gain;
+use crate::base::io::Operation;
+use crate::base::io::gain::{self, WINDOW_MS};
 
-const BYTES_MIN: u64 = 128 << 10;
 /// Every response describes all partitions of its request, which must not cost more than its records.
 const PARTITION_BYTES: u64 = 4 << 10;
-const WINDOW_MS: u64 = 1_000;
 
 /// One shard's estimate.
 #[derive(Debug, Default)]
@@ -32,7 +31,8 @@ impl ResponseSize {
             self.needed_bytes = if elapsed_ms < 2 * WINDOW_MS { gain::due_bytes(per_response) } else { 0 };
             (self.window_start_ms, self.written_at_start, self.responses) = (now_ms, written_bytes, 0);
         }
-        self.needed_bytes.next_power_of_two().max(BYTES_MIN) + PARTITION_BYTES * partitions as u64
+        let (bytes_min, _) = Operation::Read.piece_bytes();
+        self.needed_bytes.next_power_of_two().max(bytes_min) + PARTITION_BYTES * partitions as u64
     }
 }
 
@@ -42,11 +42,11 @@ mod tests {
 
     #[test]
     fn responses_have_a_steady_size_that_outruns_the_producers() {
-        for (per_ms, expected) in [(60_000, BYTES_MIN), (500_000, 1 << 20)] {
+        for (per_ms, expected) in [(60_000, 128 << 10), (500_000, 1 << 20)] {
             let mut size = ResponseSize::default();
             let limits: Vec<_> =
                 (10_000..14_000).map(|ms| size.limit(ms, ms / 10 * 10 * per_ms, 0)).collect();
-            assert_eq!(limits, [vec![BYTES_MIN; 1_000], vec![expected; 3_000]].concat());
+            assert_eq!(limits, [vec![128 << 10; 1_000], vec![expected; 3_000]].concat());
         }
     }
 }

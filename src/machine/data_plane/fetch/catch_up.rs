@@ -4,11 +4,8 @@
 //! append, to whichever topic. Those can make room by writing their bytes once. A consumer that is slow by itself, or that is
 //! fast anyway, does not count: producers would pay for nothing.
 
-use crate::base::io::gain::{self, Shortfall};
+use crate::base::io::gain::{self, PIECE_BYTES, Shortfall, WINDOW_MS};
 use ringlog_storage::background::Debt;
-
-/// What clients request of one partition by default.
-const PIECE_BYTES: u64 = 1 << 20;
 
 /// The progress of one connection's consumer.
 #[derive(Default)]
@@ -22,8 +19,12 @@ impl CatchUp {
     /// It lifts the readers' share of the drive, and doubles their turns so that these overlap. Longer turns would only delay
     /// commits, and then cost the producers their rate.
     pub const DEBT: Debt = Debt(43);
-    /// The debt lasts for the time that the consumer's last response has waited for files, and this long.
-    pub const LIFETIME_MS: u64 = 2_000;
+
+    /// How long the debt lasts after a response that has waited `reading_ms`: until the next one, if the consumer keeps waiting.
+    #[must_use]
+    pub fn lifetime_ms(reading_ms: u64) -> u64 {
+        2 * reading_ms + WINDOW_MS
+    }
 
     /// A response of `bytes` has waited `reading_ms` for files. Returns whether the consumer is falling behind.
     pub fn on_response(
@@ -33,8 +34,8 @@ impl CatchUp {
         bytes: usize,
         appended_bytes_per_s: u64,
     ) -> bool {
-        // A small first response may be a single lookup.
-        let first_ms = if bytes as u64 > PIECE_BYTES { reading_ms } else { 0 };
+        // Clients request 1 MiB of a partition by default, so a first response of that size may be a single lookup.
+        let first_ms = if bytes as u64 > 4 * PIECE_BYTES { reading_ms } else { 0 };
         let elapsed_ms = self.responded_ms.replace(now_ms).map_or(first_ms, |last_ms| now_ms - last_ms);
         let is_waiting = 2 * reading_ms >= elapsed_ms;
         let appended_bytes = if is_waiting { appended_bytes_per_s * elapsed_ms / 1_000 } else { 0 };
@@ -45,8 +46,7 @@ impl CatchUp {
     /// Whether the consumer has stopped reading files.
     #[must_use]
     pub fn is_expired(&self, now_ms: u64) -> bool {
-        self.responded_ms
-            .is_none_or(|last_ms| now_ms >= last_ms + CatchUp::LIFETIME_MS + super::READ_DEADLINE_MS)
+        self.responded_ms.is_none_or(|last_ms| now_ms >= last_ms + WINDOW_MS + super::READ_DEADLINE_MS)
     }
 }
 

@@ -15,45 +15,31 @@
 use super::action::{Actions, Lane};
 use super::following::Following;
 use super::quota::Quotas;
-use super::replication::{Place, Replication};
+use super::replication::{LOOK_MS, Place, Replication};
 use super::source::{Slot, Source};
-use crate::base::io::Pressure;
-use crate::base::io::gain::{self, Shortfall};
+use crate::base::io::gain::{self, PIECE_BYTES, Shortfall, WINDOW_MS};
+use crate::base::io::{BURST_NS, Bucket, PERIOD_NS, Pressure};
 use ringlog_storage::background::Debt;
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::VecDeque;
 
-/// The size of a piece. Producers' records wait for one piece on the network and at the follower's disk.
-const PIECE_BYTES: u64 = 256 << 10;
-/// While no shard is loaded, a piece grows to the bytes that are copied in this time.
-const LIGHT_PIECE_MS: u64 = 4;
 /// A paced copy may queue for this part of the round trip. Without a queue, its rate could not grow.
 const QUEUED_PART: u64 = 4;
 /// The minimum rate without ingest.
 const PIECES_PER_S_MIN: u64 = 64;
-/// Pacing ends this long after the last write of a producer.
-const IDLE_MS: u64 = 1_000;
-/// The time between two reports to the broker.
-const INTERVAL_MS: u64 = 100;
-/// The time between two refills while copies wait.
+/// The time between two refills while copies wait. While no shard is loaded, a piece grows to the bytes that are copied in it.
 const REFILL_MS: u64 = 5;
-/// Unused credit is kept for this long. More would be spent in a burst.
-const BURST_MS: u64 = 25;
-/// A lead over the minimum rate counts for this long, so that a short stall causes no burst.
-const LEAD_MS: u64 = 250;
 /// Copies leave this part of a connection's window to its other partitions.
 const RESERVED_PART: u64 = 4;
-/// Bounds the ingest of one interval, which a follower estimates from offsets that its leader sends.
-const INGEST_BYTES_MAX: u64 = 1 << 36;
 
 /// The lowest rate of one direction: [`PIECES_PER_S_MIN`] plus what is [due](gain) for the copied partitions' ingest.
 #[derive(Debug, Default)]
 pub(super) struct MinimumRate {
-    /// The bytes by which copies are behind that rate, or ahead of it if negative.
-    credit: i64,
+    /// Has credit while copies are behind that rate.
+    bucket: Bucket,
     /// Bytes produced to the copied partitions since the last report...
-    ingest_bytes: u64,
+    ingest_bytes: u32,
     /// ... and their moving average, in bytes a second.
     ingest_per_s: u64,
     copied_bytes: u64,
@@ -64,26 +50,27 @@ pub(super) struct MinimumRate {
 impl MinimumRate {
     #[inline]
     pub fn note_ingest(&mut self, bytes: u64) {
-        self.ingest_bytes = self.ingest_bytes.saturating_add(bytes).min(INGEST_BYTES_MAX);
+        // A follower estimates them from offsets that its leader sends, so they can be anything.
+        self.ingest_bytes = self.ingest_bytes.saturating_add(bytes.try_into().unwrap_or(u32::MAX));
     }
 
     pub fn charge(&mut self, bytes: u64) {
         self.copied_bytes += bytes;
-        self.credit = self.credit.saturating_sub_unsigned(bytes);
+        self.bucket.spend(bytes);
     }
 
-    /// Returns the bytes that were due in the elapsed time.
-    fn refill(&mut self, rate: u64, elapsed_ms: u64) -> u64 {
-        let bytes = |ms: u64| ((rate + gain::due_bytes(self.ingest_per_s)) * ms / 1_000).cast_signed();
-        let due = bytes(elapsed_ms.min(BURST_MS));
-        self.credit = (self.credit + due).clamp(-bytes(LEAD_MS), bytes(BURST_MS));
-        due.unsigned_abs()
+    /// Returns the bytes that were due in the elapsed time. A lead counts for a period, so that a short stall causes no burst.
+    fn refill(&mut self, piece: u64, elapsed_ms: u64) -> u64 {
+        let bytes_per_s = (PIECES_PER_S_MIN * piece + gain::due_bytes(self.ingest_per_s)) as f64;
+        let elapsed_ns = BURST_NS.min(elapsed_ms * 1_000_000);
+        self.bucket.refill(elapsed_ns, bytes_per_s, PERIOD_NS);
+        (bytes_per_s * elapsed_ns as f64 / 1e9) as u64
     }
 
     /// Ends an interval, and returns the bytes that were copied in it.
     fn report(&mut self, elapsed_ms: u64, light_piece_max: u64) -> u64 {
-        self.light_piece = (self.copied_bytes * LIGHT_PIECE_MS / elapsed_ms).min(light_piece_max);
-        let ingest_per_s = std::mem::take(&mut self.ingest_bytes) * 1_000 / elapsed_ms;
+        self.light_piece = (self.copied_bytes * REFILL_MS / elapsed_ms).min(light_piece_max);
+        let ingest_per_s = u64::from(std::mem::take(&mut self.ingest_bytes)) * 1_000 / elapsed_ms;
         self.ingest_per_s = (3 * self.ingest_per_s + ingest_per_s) / 4;
         std::mem::take(&mut self.copied_bytes)
     }
@@ -130,10 +117,10 @@ impl Pacing {
         let elapsed_ms = now_ms - std::mem::replace(&mut self.reported_ms, now_ms);
         let produced_ns = std::mem::take(&mut self.produced_ns);
         if produced_ns > 0 {
-            quotas.paced_until_ms = now_ms + IDLE_MS;
+            quotas.paced_until_ms = now_ms + WINDOW_MS;
         }
         if produced_ns / 1_000_000 > elapsed_ms {
-            quotas.loaded_until_ms = now_ms + IDLE_MS;
+            quotas.loaded_until_ms = now_ms + WINDOW_MS;
         }
         let (is_paced, piece_max) = (now_ms < quotas.paced_until_ms, window_bytes / RESERVED_PART);
         if is_paced && self.piece.is_none() {
@@ -158,7 +145,7 @@ impl Pacing {
 
     /// A file is read for a follower that producers wait for.
     pub fn note_urgent_read(&mut self) {
-        self.urgent_until_ms = self.refilled_ms + 2 * INTERVAL_MS;
+        self.urgent_until_ms = self.refilled_ms + 2 * LOOK_MS;
     }
 
     /// So many bytes of a copy were read from a file and sent.
@@ -178,7 +165,7 @@ impl Pacing {
 
     fn may_append(&self, unwritten_bytes: u64) -> bool {
         self.piece.is_none_or(|piece| {
-            unwritten_bytes < piece.max(self.received.light_piece) || self.received.credit > 0
+            unwritten_bytes < piece.max(self.received.light_piece) || self.received.bucket.has_credit()
         })
     }
 
@@ -246,7 +233,7 @@ impl Replication {
 
     /// Whether [`report_copies`](Self::report_copies) is due.
     pub(crate) fn is_copy_report_due(&self, now_ms: u64) -> bool {
-        now_ms >= self.pacing.reported_ms + INTERVAL_MS
+        now_ms >= self.pacing.reported_ms + LOOK_MS
     }
 
     /// Reports this shard's producers to the broker, and learns whether any shard has some.
@@ -261,9 +248,8 @@ impl Replication {
         let pacing = &mut self.pacing;
         let elapsed_ms = now_ms.saturating_sub(std::mem::replace(&mut pacing.refilled_ms, now_ms));
         if let Some(piece) = pacing.piece.filter(|_| has_copies) {
-            let rate = PIECES_PER_S_MIN * piece;
-            let due = pacing.sent.refill(rate, elapsed_ms);
-            pacing.received.refill(rate, elapsed_ms);
+            let due = pacing.sent.refill(piece, elapsed_ms);
+            pacing.received.refill(piece, elapsed_ms);
             if std::mem::take(&mut pacing.has_read)
                 || self.sources.values().any(|source| source.is_reading && source.is_reading_copy)
             {
@@ -334,7 +320,7 @@ impl Replication {
                 self.pacing.turns.iter().position(|number| self.sources.get(number).is_some_and(can_copy))
             };
             let Pacing { piece, sent, .. } = &self.pacing;
-            let piece = piece.filter(|_| sent.credit <= 0).map(|piece| piece.max(sent.light_piece));
+            let piece = piece.filter(|_| !sent.bucket.has_credit()).map(|piece| piece.max(sent.light_piece));
             let Some(at) = first_within(piece) else {
                 self.pacing.has_waited |= first_within(None).is_some();
                 return;

@@ -57,7 +57,6 @@ mod producer_budget;
 mod progress;
 mod proposals;
 mod queue;
-mod rate;
 mod record_handle;
 pub mod repair;
 mod resume;

@@ -21,7 +21,8 @@ pub(in crate::shard) fn tick(shard: &Shard) {
         let totals = shard.store().volume(volume).append_totals();
         meter.on_appended(shard.id, turns.reported.replace(totals), totals);
         meter.set_received(shard.id, shard.requests.received.get());
-        let period_ns = meter.observe(shard.timing.now_ns(), shard.config().wal_commits_in_flight as usize);
+        let period_ns =
+            dir.device.observe(shard.timing.now_ns(), shard.config().wal_commits_in_flight as usize);
         if turns.period_ns.replace(period_ns) != period_ns {
             let pace = if shard.clients.is_stopping.get() { Pace::default() } else { meter.pace() };
             shard.input().replicas.store_mut().volume_mut(volume).set_pace(pace);

@@ -56,7 +56,7 @@ impl Shard {
             produced_bytes: LOAD,
             out: Vec::new(),
         };
-        shard.run(INTERVAL_MS);
+        shard.run(LOOK_MS);
         shard
     }
 
@@ -186,12 +186,12 @@ fn a_leader_sends_the_next_piece_when_the_last_is_acknowledged() {
 #[test]
 fn late_acknowledgements_leave_the_minimum_rate() {
     let mut shard = Shard::leader(&[1, 4], &[2]);
-    let sent: u64 = shard.sent(INTERVAL_MS)[0].iter().sum();
+    let sent: u64 = shard.sent(LOOK_MS)[0].iter().sum();
     let rate = PIECES_PER_S_MIN * PIECE_BYTES;
-    assert_eq!(sent, (rate * INTERVAL_MS / 1_000).div_ceil(BATCH_BYTES));
+    assert_eq!(sent, (rate * LOOK_MS / 1_000).div_ceil(BATCH_BYTES));
     assert_eq!(shard.replication.copy_stats().1, Some(rate));
     assert_eq!(shard.replication.next_refill_ms(), Some(shard.now_ms + REFILL_MS));
-    shard.run(3 * INTERVAL_MS);
+    shard.run(3 * LOOK_MS);
     assert_eq!(shard.replication.copy_stats(), (2 * BACKLOG * BATCH_BYTES, None));
     assert_eq!(shard.replication.next_refill_ms(), None);
 }
@@ -265,7 +265,7 @@ fn a_follower_appends_one_piece_per_commit_and_partitions_take_turns() {
     shard.commit();
     assert_eq!(shard.appended(), [2 * PIECE, PIECE + 1]);
     assert_eq!(shard.acknowledged(0), Some(3 * PIECE + 1));
-    shard.run(2 * INTERVAL_MS);
+    shard.run(2 * LOOK_MS);
     assert_eq!(shard.appended(), [BACKLOG; 2], "a slow disk leaves the minimum rate");
 }
 
@@ -288,7 +288,7 @@ fn a_follower_holds_nothing_under_min_isr_at_the_high_watermark_or_without_produ
     {
         let mut shard = Shard::follower();
         shard.produced_bytes = LOAD.filter(|_| has_producers);
-        shard.run(IDLE_MS);
+        shard.run(WINDOW_MS);
         shard.replication.set_urgent(shard.partitions[0], is_urgent);
         shard.receive(0, BACKLOG, high_watermark);
         assert_eq!(shard.appended(), [BACKLOG, 0]);
@@ -300,7 +300,7 @@ fn dropping_a_moved_replica_gives_flushes_no_debt() {
     let mut shard = Shard::follower();
     let [moved, other] = [0, 1].map(|at| shard.partitions[at]);
     shard.replication.assign(moved, Role::Removed, &mut shard.store, &mut shard.out);
-    shard.run(INTERVAL_MS);
+    shard.run(LOOK_MS);
     assert!(shard.store.is_truncating(moved));
     assert_eq!(shard.store.volume(Default::default()).flush_debt(), Debt::NONE);
     shard.store.restart_at(other, END);
@@ -311,9 +311,9 @@ fn dropping_a_moved_replica_gives_flushes_no_debt() {
 fn a_followers_pieces_follow_its_rate_only_beside_a_trickle() {
     for (produced_bytes, batches) in [(LOAD, PIECE), (TRICKLE, 80)] {
         let mut shard = Shard { produced_bytes, ..Shard::follower() };
-        shard.run(IDLE_MS);
-        shard.replication.pacing.received.charge(80 * BATCH_BYTES * INTERVAL_MS / LIGHT_PIECE_MS);
-        shard.run(INTERVAL_MS);
+        shard.run(WINDOW_MS);
+        shard.replication.pacing.received.charge(80 * BATCH_BYTES * LOOK_MS / REFILL_MS);
+        shard.run(LOOK_MS);
         shard.receive(0, BACKLOG, 1_000);
         assert_eq!(shard.appended(), [batches, 0]);
     }

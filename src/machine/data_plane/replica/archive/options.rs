@@ -1,7 +1,7 @@
 //! What the host decides for the machines of tiered storage.
 
+use crate::base::io::Bucket;
 use crate::control_plane::peer::backoff::LONGEST_MS;
-use crate::data_plane::replica::rate::Rate;
 use crate::tiered::objects::{BLOCK_BYTES, OBJECT_BYTES, PAGE_ENTRIES};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -48,6 +48,6 @@ impl Default for ArchiveOptions {
 /// One broker's state of the copy and fetch rate limits, which its shards share.
 #[derive(Debug, Default)]
 pub struct ArchiveRates {
-    pub(crate) copy: Rate,
-    pub(crate) fetch: Rate,
+    pub(crate) copy: Bucket,
+    pub(crate) fetch: Bucket,
 }

@@ -3,20 +3,19 @@
 //! Partitions with equal traffic fill their objects together. At full speed, copying and sending them would take all cores
 //! and the network for a moment. So uploads run only at the rate that is [due](gain). Full debt doubles it.
 
+use crate::base::io::Bucket;
 use crate::base::io::gain;
-use crate::data_plane::replica::rate::Rate;
 use ringlog_storage::background::Debt;
 
 /// Lets a quiet shard upload a history.
 const BYTES_PER_S_MIN: u64 = 64_000_000;
 /// A byte is charged when it is read, and again when it is sent.
 const CHARGES_PER_BYTE: f64 = 2.0;
-const SAMPLE_NS_MIN: u64 = 1_000_000_000;
 
 /// The pace of one shard's uploads.
 #[derive(Default)]
 pub struct UploadPace {
-    rate: Rate,
+    rate: Bucket,
     /// The time and the produced bytes of the last sample.
     sample: Option<(u64, u64)>,
     produced_bytes_per_s: u64,
@@ -26,7 +25,7 @@ impl UploadPace {
     /// Takes the total that the shard has appended as a leader.
     pub fn observe(&mut self, now_ns: u64, produced_bytes: u64) {
         let (sampled_ns, sampled_bytes) = *self.sample.get_or_insert((now_ns, produced_bytes));
-        if now_ns >= sampled_ns + SAMPLE_NS_MIN {
+        if now_ns >= sampled_ns + gain::WINDOW_MS * 1_000_000 {
             let bytes = produced_bytes.saturating_sub(sampled_bytes);
             self.produced_bytes_per_s = (bytes as f64 * 1e9 / (now_ns - sampled_ns) as f64) as u64;
             self.sample = Some((now_ns, produced_bytes));

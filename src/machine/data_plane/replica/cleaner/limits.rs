@@ -1,6 +1,6 @@
 //! The limits that the cleaners of all shards share: the number of passes, and the I/O rate.
 
-use crate::data_plane::replica::rate::Rate;
+use crate::base::io::Bucket;
 use std::collections::VecDeque;
 
 /// One broker's state of `log.cleaner.threads` and `log.cleaner.io.max.bytes.per.second`.
@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 pub struct CleanerLimits {
     /// The shards that run a pass, and behind them those that wait, in the order of their arrival.
     shards: VecDeque<usize>,
-    rate: Rate,
+    rate: Bucket,
 }
 
 impl CleanerLimits {
