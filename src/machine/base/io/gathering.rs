@@ -4,7 +4,7 @@
 //! |---|---|
 //! | the load, with its logged bytes counted twice, nears the limit on bytes | the load has for a while been low enough to be written twice |
 //! | readers that are behind get too little | no such reader is left |
-//! | the drive stays saturated by a load that it has written twice before | the hold time is over |
+//! | for a load that the drive has *carried* without gathering: only after a lasting saturation | the hold time is over |
 //!
 //! The debt of flushes does not decide the end: it disappears as soon as bytes are written once, so that would oscillate.
 //!
@@ -12,9 +12,9 @@
 //! shared or virtual drive must not raise the latency for good. So a limit counts only after a lasting saturation, only for a
 //! while, and not against a load that the drive has carried.
 
-use super::gain;
 use super::model::{HEAVY, NEAR, NOTABLE, REACHED};
 use super::rates::Rates;
+use super::{PERIOD_NS, gain};
 
 /// The load must fit for the first of these times. That doubles, up to the second, whenever gathering begins again soon.
 const HOLD_NS: (u64, u64) = (1_000_000_000, 640_000_000_000);
@@ -33,8 +33,9 @@ pub(super) struct Gathering {
     saturated_periods: u32,
     /// The last time at which a saturation had lasted.
     saturated_ns: Option<u64>,
-    /// The highest average load, with its logged bytes counted twice, that has not saturated the drive. It is forgotten once
-    /// the longest hold time shows that the drive has slowed down for good.
+    /// The loads of the last unsaturated periods in a row, with their logged bytes counted twice.
+    calm_loads: Vec<f64>,
+    /// The highest lasting one of them. It is forgotten once the longest hold time shows that the drive has slowed down for good.
     carried_bytes_per_s: f64,
 }
 
@@ -46,6 +47,7 @@ impl Default for Gathering {
             hold_ns: HOLD_NS.0,
             saturated_periods: 0,
             saturated_ns: None,
+            calm_loads: Vec::new(),
             carried_bytes_per_s: 0.0,
         }
     }
@@ -57,8 +59,8 @@ impl Gathering {
     }
 
     /// Whether gathered batches have saturated the drive up to now.
-    pub fn is_at_limit(&self, now_ns: u64) -> bool {
-        self.needed_ns == Some(now_ns) && self.saturated_periods == LASTING_PERIODS
+    pub fn is_at_limit(&self) -> bool {
+        self.is_on() && self.saturated_periods == LASTING_PERIODS
     }
 
     /// `rates` are those of the last periods, and `limit` is the one on bytes.
@@ -69,11 +71,10 @@ impl Gathering {
         if is_lasting {
             self.saturated_ns = Some(now_ns);
         }
-        if self.saturated_periods == 0 && !self.is_on() {
-            let load = (average.appended + average.logged).min(rates.appended + rates.logged);
-            self.carried_bytes_per_s = self.carried_bytes_per_s.max(load);
-        }
-        let was_carried = REACHED * 2.0 * average.appended.max(rates.appended) <= self.carried_bytes_per_s;
+        self.record_load(rates);
+        let is_carried =
+            |appended: f64| REACHED * (2.0 * appended + rates.indebted_bytes) <= self.carried_bytes_per_s;
+        let (was_carried, has_risen) = (is_carried(average.appended), !is_carried(rates.appended));
         let is_recent = |ns: Option<u64>| ns.is_some_and(|ns| now_ns < ns + TRUSTED_HOLDS * self.hold_ns);
         let (limit, is_soon) = (limit.filter(|_| is_recent(self.saturated_ns)), is_recent(self.ended_ns));
         let exceeds =
@@ -81,7 +82,7 @@ impl Gathering {
         // Gathering saves nothing if little is logged.
         let is_logging = limit.is_some_and(|limit| rates.logged > NOTABLE * limit);
         let is_short =
-            exceeds(rates.appended + rates.logged, NEAR) && is_logging && (is_lasting || !was_carried);
+            exceeds(rates.appended + rates.logged, NEAR) && is_logging && (is_lasting || has_risen);
         // Producers that wait for a saturated drive show less than their load.
         let is_limiting = is_lasting && limit.is_some_and(|limit| rates.appended > NOTABLE * limit);
         // The scheduler lets readers wait instead of commits, so a drive that they use up need not look saturated.
@@ -91,14 +92,20 @@ impl Gathering {
             && rates.awaited_bytes < gain::due_bytes(rates.logged as u64) as f64
             && rates.queued_share >= NOTABLE;
         match self.needed_ns {
-            None if is_short => {
-                self.hold_ns = if is_soon { HOLD_NS.1.min(2 * self.hold_ns) } else { HOLD_NS.0 };
+            None if is_short || starves_readers => {
+                // Separate slow moments must not add up to a long hold time.
+                let follows_end = |ns| now_ns < ns + 2 * u64::from(LASTING_PERIODS) * PERIOD_NS;
+                let is_again = if was_carried && !starves_readers {
+                    self.ended_ns.is_some_and(follows_end)
+                } else {
+                    is_soon
+                };
+                self.hold_ns = if is_again { HOLD_NS.1.min(2 * self.hold_ns) } else { HOLD_NS.0 };
                 self.needed_ns = Some(now_ns);
                 if self.hold_ns == HOLD_NS.1 {
                     self.carried_bytes_per_s = 0.0;
                 }
             }
-            None if starves_readers => self.needed_ns = Some(now_ns),
             Some(_) if has_readers || (!was_carried && exceeds(2.0 * rates.appended, HEAVY)) => {
                 self.needed_ns = Some(now_ns)
             }
@@ -110,17 +117,27 @@ impl Gathering {
             _ => {}
         }
     }
+
+    fn record_load(&mut self, rates: &Rates) {
+        if self.is_on() || rates.is_saturated() {
+            return self.calm_loads.clear();
+        }
+        self.calm_loads.push(rates.appended + rates.logged);
+        if self.calm_loads.len() == LASTING_PERIODS as usize {
+            let mean = self.calm_loads.drain(..).sum::<f64>() / f64::from(LASTING_PERIODS);
+            self.carried_bytes_per_s = self.carried_bytes_per_s.max(mean);
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::io::PERIOD_NS;
 
     /// Producers append 150 MB/s. Gathered batches always saturate the drive, and logged ones while it is slow. Returns the
     /// share of each phase in which batches are gathered.
     fn gathered_shares<const N: usize>(phases: [(bool, u64); N]) -> [f64; N] {
-        let (mut gathering, mut now_ns) = (Gathering::default(), 0);
+        let (mut gathering, mut now_ns, mut average) = (Gathering::default(), 0, Rates::default());
         phases.map(|(is_slow, seconds)| {
             let periods = seconds * 1_000_000_000 / PERIOD_NS;
             let is_on = |_: &u64| {
@@ -131,7 +148,8 @@ mod tests {
                     ..Rates::default()
                 };
                 now_ns += PERIOD_NS;
-                gathering.observe(now_ns, &rates, &rates, Some(220e6));
+                average = average.zip(&rates, |old, new| old + (new - old) / 14.0);
+                gathering.observe(now_ns, &rates, &average, Some(220e6));
                 gathering.is_on()
             };
             (0..periods).filter(is_on).count() as f64 / periods as f64
@@ -140,8 +158,17 @@ mod tests {
 
     #[test]
     fn gathering_does_not_outlast_a_slow_moment_by_saturating_the_drive_itself() {
-        let [before, slow, _, after] = gathered_shares([(false, 10), (true, 8), (false, 8), (false, 60)]);
+        let [before, slow, _, after] = gathered_shares([(false, 2), (true, 8), (false, 8), (false, 60)]);
         assert!(before == 0.0 && slow > 0.5 && after == 0.0, "{before}, {slow}, {after}");
+    }
+
+    #[test]
+    fn separate_slow_moments_do_not_add_up() {
+        let shares =
+            gathered_shares::<61>(std::array::from_fn(
+                |at| if at % 2 == 0 { (false, 12) } else { (true, 3) },
+            ));
+        assert!(shares[59] > 0.0 && shares[60] < 0.3, "{shares:?}");
     }
 
     #[test]

@@ -128,8 +128,8 @@ impl Governor {
         let bytes_per_s = if is_shown { Some(sustained.bytes) } else { model.bytes.limit() };
         self.gathering.observe(now_ns, &sustained, &self.average, bytes_per_s);
         // Beside a backlog read, the producers' rate says nothing about the drive.
-        let is_limiting = self.gathering.is_at_limit(now_ns)
-            && self.average.indebted_bytes < NOTABLE * self.average.appended;
+        let is_limiting =
+            self.gathering.is_at_limit() && self.average.indebted_bytes < NOTABLE * self.average.appended;
         let is_gathering = self.gathering.is_on();
         let limited = is_limiting.then_some(sustained.appended);
         self.estimate.observe(&self.average, limited, model.written_bytes.limit(), is_gathering);

@@ -15,7 +15,7 @@
 //! can confirm.
 //!
 //! The cost of an operation follows the durations of background pieces. At the limit on bytes those show the queue instead,
-//! so the limit sets the cost of reads and writes.
+//! so the limit sets the cost of reads or of writes, whichever the load mostly has.
 
 use super::cost::{Cost, Operation, Sample};
 use super::rates::{OPERATION_BYTES_MAX, Rates, UNQUEUED_NS_MIN};
@@ -92,8 +92,8 @@ pub struct Model {
     pub(super) operations: Peak,
     /// The saturated periods in a row that were far below both peaks.
     slow_periods: i32,
-    /// Whether the last period was at the limit on bytes.
-    is_out_of_bytes: bool,
+    /// By operation: whether a limit has set its cost in the last period.
+    is_limited: [bool; 4],
     /// The time of the fastest recent small commit; 0 before the first.
     latency_ns: u64,
     /// By operation.
@@ -113,7 +113,7 @@ impl Model {
 
     /// Learns from a piece of background work.
     pub(super) fn record_piece(&mut self, operation: Operation, sample: Sample, took_ns: u64) {
-        if !(self.is_out_of_bytes && matches!(operation, Operation::Read | Operation::Write)) {
+        if !self.is_limited[operation as usize] {
             self.costs[operation as usize].record(sample, took_ns);
         }
     }
@@ -136,11 +136,11 @@ impl Model {
     /// Learns from rates that were sustained. Returns the limit that the drive is at, if any.
     pub(super) fn observe(&mut self, rates: &Rates) -> Option<Limit> {
         let limit = self.update_peaks(rates);
-        self.is_out_of_bytes = limit == Some(Limit::Bytes);
-        if self.is_out_of_bytes {
-            let written_per_s = self.written_bytes.limit().unwrap_or(self.bytes.per_s);
-            self.costs[Operation::Read as usize] = Cost::at(self.bytes.per_s);
-            self.costs[Operation::Write as usize] = Cost::at(written_per_s);
+        let main = if rates.as_writes().is_some() { Operation::Write } else { Operation::Read };
+        self.is_limited = Default::default();
+        if limit == Some(Limit::Bytes) {
+            let peak = if main == Operation::Write { self.written_bytes } else { self.bytes };
+            (self.costs[main as usize], self.is_limited[main as usize]) = (Cost::at(peak.per_s), true);
         }
         limit
     }

@@ -87,11 +87,10 @@ impl Load {
         if yields { Debt::NONE } else { self.debts[class as usize] }
     }
 
-    /// The class whose limit applies. Consumers with debt wait for flushes and preallocation, which let producers write once.
-    /// With a smaller limit, those would never fit beside the consumers' overlapping pieces.
-    fn paced_as(&self, class: Class) -> Class {
-        let is_awaited = matches!(class, Class::Flush | Class::Preallocation);
-        if is_awaited && self.debt(class) < self.debt(Class::Read) { Class::Read } else { class }
+    /// Consumers with debt wait for flushes and preallocation, which let producers write once. So those get overlapping pieces
+    /// too, and at least the same limit. Otherwise they would never fit beside the consumers' pieces.
+    fn is_awaited(&self, class: Class) -> bool {
+        matches!(class, Class::Flush | Class::Preallocation) && self.debt(Class::Read) > Debt::NONE
     }
 
     /// Whether consumers may have all of the time that commits leave.
@@ -101,7 +100,7 @@ impl Load {
 
     /// Whether a class's limit is divided among overlapping pieces.
     fn overlaps(&self, class: Class) -> bool {
-        self.has_spare_cpu() || (self.paced_as(class) == Class::Read && self.frees_consumers())
+        self.has_spare_cpu() || (class == Class::Read && self.frees_consumers()) || self.is_awaited(class)
     }
 
     /// Whether the cores can afford smaller pieces, which cost more wake-ups.
@@ -322,7 +321,6 @@ impl<T> Scheduler<T> {
     }
 
     fn limit_ns(&self, class: Class) -> u64 {
-        let class = self.load.paced_as(class);
         let limit_ns = self.limit_with(self.load.debt(class));
         match class {
             Class::Search | Class::Upload | Class::Scrub if !self.load.is_light => {
@@ -332,6 +330,7 @@ impl<T> Scheduler<T> {
                 let (bytes, ns) = READ_LIMIT_MAX;
                 limit_ns.min(self.model.cost(Operation::Read).time_ns(bytes).max(ns))
             }
+            _ if self.load.is_awaited(class) => limit_ns.max(self.limit_ns(Class::Read)),
             _ => limit_ns,
         }
     }
@@ -468,19 +467,19 @@ mod tests {
 
     #[test]
     fn a_flush_fits_beside_the_pieces_of_consumers_with_debt() {
-        let debts = Class::ALL.map(|class| if class == Class::Read { Debt(43) } else { Debt::NONE });
-        let mut scheduler = with_writes(Load { debts, ..WRITING }, &[], 0);
-        scheduler.foreground_ns = 4_000_000;
-        for class in [Class::Read; 2] {
-            scheduler.request(Request { class, operation: Operation::Read, bytes: 1 << 20 }, class);
+        for flush_debt in [0, 43, 80].map(Debt) {
+            let mut debts = [Debt::NONE; CLASSES];
+            (debts[Class::Read as usize], debts[Class::Flush as usize]) = (Debt(43), flush_debt);
+            let mut scheduler = with_writes(Load { debts, ..WRITING }, &[], 0);
+            scheduler.foreground_ns = 4_000_000;
+            for class in [Class::Read; 2] {
+                scheduler.request(Request { class, operation: Operation::Read, bytes: 1 << 20 }, class);
+            }
+            assert!(scheduler.next_grant().is_some());
+            let class = Class::Flush;
+            scheduler.request(Request { class, operation: Operation::Write, bytes: 4 << 20 }, class);
+            assert_eq!(scheduler.next_grant().map(|(class, _)| class), Some(class), "{flush_debt:?}");
         }
-        assert!(scheduler.next_grant().is_some());
-        scheduler.request(
-            Request { class: Class::Flush, operation: Operation::Write, bytes: 4 << 20 },
-            Class::Flush,
-        );
-        let classes = std::iter::from_fn(|| scheduler.next_grant()).map(|(class, _)| class);
-        assert!(classes.eq([Class::Flush, Class::Read]));
     }
 
     #[test]
