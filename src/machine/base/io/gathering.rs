@@ -74,7 +74,8 @@ impl Gathering {
         self.record_load(rates);
         let is_carried =
             |appended: f64| REACHED * (2.0 * appended + rates.indebted_bytes) <= self.carried_bytes_per_s;
-        let (was_carried, has_risen) = (is_carried(average.appended), !is_carried(rates.appended));
+        // A single high period delays the end, but only the average restarts the hold time.
+        let was_carried = is_carried(average.appended.max(rates.appended));
         let is_recent = |ns: Option<u64>| ns.is_some_and(|ns| now_ns < ns + TRUSTED_HOLDS * self.hold_ns);
         let (limit, is_soon) = (limit.filter(|_| is_recent(self.saturated_ns)), is_recent(self.ended_ns));
         let exceeds =
@@ -82,9 +83,10 @@ impl Gathering {
         // Gathering saves nothing if little is logged.
         let is_logging = limit.is_some_and(|limit| rates.logged > NOTABLE * limit);
         let is_short =
-            exceeds(rates.appended + rates.logged, NEAR) && is_logging && (is_lasting || has_risen);
+            exceeds(rates.appended + rates.logged, NEAR) && is_logging && (is_lasting || !was_carried);
         // Producers that wait for a saturated drive show less than their load.
         let is_limiting = is_lasting && limit.is_some_and(|limit| rates.appended > NOTABLE * limit);
+        let is_heavy = exceeds(2.0 * rates.appended, HEAVY);
         // The scheduler lets readers wait instead of commits, so a drive that they use up need not look saturated.
         // Without any queue, it is not the drive that limits them.
         let has_readers = rates.awaited_bytes > 0.0;
@@ -106,10 +108,12 @@ impl Gathering {
                     self.carried_bytes_per_s = 0.0;
                 }
             }
-            Some(_) if has_readers || (!was_carried && exceeds(2.0 * rates.appended, HEAVY)) => {
+            Some(_) if has_readers || (is_heavy && !is_carried(average.appended)) => {
                 self.needed_ns = Some(now_ns)
             }
-            Some(needed_ns) if now_ns >= needed_ns + self.hold_ns && (was_carried || !is_limiting) => {
+            Some(needed_ns)
+                if now_ns >= needed_ns + self.hold_ns && (was_carried || !(is_limiting || is_heavy)) =>
+            {
                 (self.needed_ns, self.ended_ns) = (None, Some(now_ns));
                 // If the drive is still slow, that shows in half the usual time.
                 self.saturated_periods /= 2;

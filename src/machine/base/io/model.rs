@@ -29,6 +29,8 @@ pub(super) const HEAVY: f64 = 0.7;
 pub(super) const NEAR: f64 = 0.85;
 /// ... and from here it has reached the limit.
 pub(super) const REACHED: f64 = 0.95;
+/// A drive that is saturated below this share of both peaks shows no limit. A burst can raise a peak by half.
+const FAR_FROM_PEAK: f64 = 0.6;
 /// Beside writes, a read byte counts as this many written ones. Drives read at most about twice as fast as they write.
 const READ_WEIGHT: f64 = 0.5;
 /// Operations of this mean size or less never use up a drive's bytes.
@@ -162,7 +164,7 @@ impl Model {
         let written_share = writes.map_or(0.0, |bytes| bytes / self.written_bytes.per_s);
         let (bytes_share, mean_bytes) =
             (written_share.max(rates.bytes / self.bytes.per_s), rates.bytes / rates.operations);
-        if bytes_share.max(rates.operations / self.operations.per_s) < HEAVY {
+        if bytes_share.max(rates.operations / self.operations.per_s) < FAR_FROM_PEAK {
             self.slow_periods = slow_periods + 1;
             self.bytes.per_s *= DECAY.powi(self.slow_periods);
             self.operations.per_s *= DECAY.powi(self.slow_periods);
