@@ -303,24 +303,14 @@ fn steps_and_waves_of_load_soon_stop_changing_the_pace() {
     assert_eq!(produce(&[0.38, 0.42, 0.5, 0.6], 3), 1);
     assert_eq!(produce(&[0.2, 0.6, 0.2, 0.6], 3), 5, "the hold time doubles until it outlasts a dip");
     assert_eq!(produce(&[0.2, 0.6, 0.2, 0.6, 0.3, 0.45, 0.3, 0.45], 3), 5);
-    assert_eq!(produce(&[0.37], 12), 6, "the drive has written this load twice before");
-}
-
-#[test]
-fn a_new_load_between_the_two_thresholds_stays_gathered() {
-    let mut host = Host::new(SLOW, 1, 32);
-    let changes = [(0.6, 4), (0.37, 12), (0.15, 4)].map(|(share, seconds)| {
-        host.produce((32, 16_000), share * RATE, seconds, |_| {});
-        host.changes
-    });
-    assert_eq!(changes, [1, 1, 2]);
+    assert_eq!(produce(&[0.37], 12), 5, "between the two thresholds");
+    assert_eq!(produce(&[0.15], 12), 6);
 }
 
 #[test]
 fn a_drive_that_was_slow_for_a_while_is_not_taken_for_a_slow_one() {
     let fast = Limits { bytes_per_s: 400_000_000, operations_per_s: 10_000, ..SLOW };
-    // In the longer time, logging is tried once in vain.
-    for (slow_seconds, changes) in [(1, 0), (4, 4)] {
+    for (slow_seconds, changes) in [(1, 0), (4, 2)] {
         let mut host = Host::new(fast, 1, 32);
         for (limits, seconds) in [(fast, 3), (SLOW, slow_seconds), (fast, 25)] {
             while !host.writes.is_empty() {

@@ -2,16 +2,22 @@
 //!
 //! While the drive has time to spare, every batch is committed at once, which has the lowest latency. Two states change that:
 //!
-//! - [gathering](super::gathering): batches wait for their partition's turn, and are written once;
-//! - crowded: every commit waits for a turn. That begins when the commits of many shards use up the operations, and ends when
-//!   operations are left even with the full window.
+//! | State | Begins when | Ends when | Effect |
+//! |---|---|---|---|
+//! | gathering | the load, with its logged bytes counted twice, nears the limit on bytes; or readers that are behind get too little | the load has for a while been low enough to be written twice, and no such reader is left | batches wait for their partition's turn, and are written once |
+//! | crowded | the commits of many shards use up the operations | operations are left even with the full window | every commit waits for a turn |
+//!
+//! The debt of flushes does not decide the end: it disappears as soon as bytes are written once, so that would oscillate.
+//!
+//! It also hides that the drive has become faster. So it relies on a limit only after a lasting saturation, and only for a
+//! while. Otherwise one slow moment of a shared or virtual drive would raise the latency for good.
 //!
 //! Contract of [`Governor`]: call [`observe`](Governor::observe) about every [`PERIOD_NS`]. Then give the volumes the pace of
 //! its [`policy`](Governor::policy), and the drive's [`Window`](super::Window) the size.
 
 use super::estimate::Estimate;
-use super::gathering::{Gathering, LASTING_PERIODS};
-use super::model::{Limit, Model, NEAR, NOTABLE, REACHED};
+use super::gain;
+use super::model::{HEAVY, Limit, Model, NEAR, NOTABLE, REACHED};
 use super::rates::{Rates, Totals, UNQUEUED_NS_MIN};
 use ringlog_storage::store::{DIRECT_RUN_BYTES, Pace, TURN_RUNS_MAX, TurnSize};
 use ringlog_storage::wal::writer::COMMIT_BYTES;
@@ -19,6 +25,12 @@ use serde::{Deserialize, Serialize};
 
 /// The time between two observations.
 pub const PERIOD_NS: u64 = 200_000_000;
+/// The load must fit for the first of these times. That doubles, up to the second, whenever gathering begins again soon.
+const HOLD_NS: (u64, u64) = (1_000_000_000, 640_000_000_000);
+/// A saturation lasts if this many more periods were saturated than not. Averages are over twice as many.
+const LASTING_PERIODS: u32 = 7;
+/// The limit that it has shown is relied on for this many hold times. Gathering begins soon if it does within as many.
+const TRUSTED_HOLDS: u64 = 20;
 /// A turn uses this many of the drive's latencies, so that the drive never waits for the next one. A quiet partition waits
 /// for two turns.
 const TURN_LATENCIES: u64 = 6;
@@ -53,12 +65,62 @@ pub struct Headroom {
     pub is_gathering: bool,
 }
 
+/// When batches are gathered.
+#[derive(Debug, Default)]
+struct Gathering {
+    /// While they are: the last time at which the load was too high to be written twice.
+    needed_ns: Option<u64>,
+    ended_ns: Option<u64>,
+    hold_ns: u64,
+    /// Rises with each saturated period and falls with each other one, from 0 to [`LASTING_PERIODS`].
+    saturated_periods: u32,
+    /// The last time at which a saturation had lasted.
+    saturated_ns: Option<u64>,
+}
+
+impl Gathering {
+    fn observe(&mut self, now_ns: u64, rates: &Rates, limit: Option<f64>) {
+        let step = if rates.is_saturated() { 1 } else { -1 };
+        self.saturated_periods = self.saturated_periods.saturating_add_signed(step).min(LASTING_PERIODS);
+        if self.saturated_periods == LASTING_PERIODS {
+            self.saturated_ns = Some(now_ns);
+        }
+        let is_recent = |ns: Option<u64>| ns.is_some_and(|ns| now_ns < ns + TRUSTED_HOLDS * self.hold_ns);
+        let (limit, is_soon) = (limit.filter(|_| is_recent(self.saturated_ns)), is_recent(self.ended_ns));
+        let exceeds =
+            |bytes: f64, share: f64| limit.is_some_and(|limit| bytes + rates.indebted_bytes > share * limit);
+        // Gathering saves nothing if little is logged.
+        let is_logging = limit.is_some_and(|limit| rates.logged > NOTABLE * limit);
+        // Producers that wait for a saturated drive show less than their load.
+        let is_limiting = self.saturated_periods == LASTING_PERIODS
+            && limit.is_some_and(|limit| rates.appended > NOTABLE * limit);
+        // The scheduler lets readers wait instead of commits, so a drive that they use up need not look saturated.
+        // Without any queue, it is not the drive that limits them.
+        let has_readers = rates.awaited_bytes > 0.0;
+        let starves_readers = has_readers
+            && rates.awaited_bytes < gain::due_bytes(rates.logged as u64) as f64
+            && rates.queued_share >= NOTABLE;
+        match self.needed_ns {
+            None if exceeds(rates.appended + rates.logged, NEAR) && is_logging => {
+                self.hold_ns = if is_soon { HOLD_NS.1.min(2 * self.hold_ns) } else { HOLD_NS.0 };
+                self.needed_ns = Some(now_ns);
+            }
+            None if starves_readers => self.needed_ns = Some(now_ns),
+            Some(_) if has_readers || exceeds(2.0 * rates.appended, HEAVY) => self.needed_ns = Some(now_ns),
+            Some(needed_ns) if now_ns >= needed_ns + self.hold_ns && !is_limiting => {
+                (self.needed_ns, self.ended_ns) = (None, Some(now_ns))
+            }
+            _ => {}
+        }
+    }
+}
+
 #[derive(Debug)]
 pub struct Governor {
     /// The commits that one shard may have in flight, and that all may have.
     commits_max: (usize, usize),
     last: Option<(u64, Totals)>,
-    /// The rates of the last period, and their moving average over twice the time of a lasting saturation.
+    /// The rates of the last period, and their moving average.
     previous: Rates,
     average: Rates,
     /// The highest rate of operations so far may be far below the drive's limit. So they count as free for as long as
@@ -83,7 +145,7 @@ impl Governor {
             previous: Rates::default(),
             average: Rates::default(),
             operation_weight: 0.0,
-            gathering: Gathering::default(),
+            gathering: Gathering { hold_ns: HOLD_NS.0, ..Gathering::default() },
             crowded: None,
             estimate: Estimate::default(),
             policy: Policy { pace: Pace::default(), window: usize::MAX },
@@ -126,11 +188,12 @@ impl Governor {
         // The peak may stem from a burst. Large operations at a limit show what the drive takes now.
         let is_shown = limit.is_some() && sustained.has_large_operations();
         let bytes_per_s = if is_shown { Some(sustained.bytes) } else { model.bytes.limit() };
-        self.gathering.observe(now_ns, &sustained, &self.average, bytes_per_s);
+        self.gathering.observe(now_ns, &sustained, bytes_per_s);
         // Beside a backlog read, the producers' rate says nothing about the drive.
-        let is_limiting =
-            self.gathering.is_at_limit() && self.average.indebted_bytes < NOTABLE * self.average.appended;
-        let is_gathering = self.gathering.is_on();
+        let is_limiting = self.gathering.needed_ns == Some(now_ns)
+            && self.gathering.saturated_periods == LASTING_PERIODS
+            && self.average.indebted_bytes < NOTABLE * self.average.appended;
+        let is_gathering = self.gathering.needed_ns.is_some();
         let limited = is_limiting.then_some(sustained.appended);
         self.estimate.observe(&self.average, limited, model.written_bytes.limit(), is_gathering);
         self.crowded = match self.crowded {
@@ -176,7 +239,7 @@ impl Governor {
 
     fn next_policy(&self, model: &Model) -> Policy {
         let commits_take_turns = self.crowded.is_some();
-        if !self.gathering.is_on() {
+        if self.gathering.needed_ns.is_none() {
             let pace = Pace { gathering: None, commits_take_turns };
             return Policy { pace, window: self.crowded.unwrap_or(usize::MAX) };
         }
@@ -216,7 +279,7 @@ impl Governor {
             write_amplification: per_appended(written_bytes),
             produce_bytes_per_second: appended as u64,
             produce_bytes_per_second_max: bytes_per_s_max.map(|rate| rate.max(appended) as u64),
-            is_gathering: self.gathering.is_on(),
+            is_gathering: self.gathering.needed_ns.is_some(),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `model` | the drive's latency, costs and limits |
 //! | `cost`, `rates` | what the model learns from: the durations of pieces, and the rates of periods |
-//! | `governor`, `gathering` | how producers' records are written, and how much room the drive has left |
+//! | `governor` | how producers' records are written, and how much room the drive has left |
 //! | `estimate` | the rate of appends at which the drive saturates |
 //! | `window`, `turns` | which shard has the next turn at a drive that is short of time; the turns that one volume holds |
 //! | `health` | whether the drive is slow, stalled, hung or full |
@@ -18,7 +18,6 @@ mod bucket;
 mod cost;
 mod estimate;
 pub mod gain;
-mod gathering;
 mod governor;
 mod health;
 mod model;
