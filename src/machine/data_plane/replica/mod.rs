@@ -21,7 +21,7 @@
 //! | `export` | a leader's side of a backup: the state of its logs, and leases |
 //! | `retention` | advances the log start offset: by time, by size, and for DeleteRecords |
 //! | `cleaner`, `resume` | compacts logs; lets fetches continue past what that has removed |
-//! | `archive`, `rate` | tiered storage; the rate limit that it and the cleaner use |
+//! | `archive` | tiered storage |
 //! | `scrub`, `damage`, `repair` | verifies the stored records periodically; records failed reads; replaces damaged records |
 //! | `key_index` | what a search may index, and which index files are dropped |
 //! | `transactions` | verifies transactional writes with their coordinators, and appends markers |
