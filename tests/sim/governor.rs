@@ -4,7 +4,7 @@
 use crate::rng::Rng;
 use crate::traffic::checked;
 use ringlog_machine::base::io::{
-    Governor, Model, PERIOD_NS, REQUEST_BYTES, Totals, Turns, Window, operations, queued_ns,
+    Governor, Model, PERIOD_NS, Totals, Turns, Window, operations, queued_ns, shows_latency,
 };
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, Checked};
@@ -161,7 +161,9 @@ impl Host {
                 Write::Commit(commit) => {
                     self.totals.commits += 1;
                     self.totals.commit_ns += done_ns - began_ns;
-                    let took_ns = (bytes <= REQUEST_BYTES).then_some(done_ns - began_ns);
+                    let took_ns =
+                        shows_latency(bytes, began_ns, done_ns, previous_ns, self.model.latency_ns())
+                            .then_some(done_ns - began_ns);
                     self.fastest_commit_ns = self.fastest_commit_ns.into_iter().chain(took_ns).min();
                     self.shards[at].store.commit_written(commit);
                 }
@@ -279,6 +281,21 @@ fn a_load_that_begins_with_large_commits_is_seen_to_saturate_the_drive() {
     host.advance(host.now_ns + PERIOD_NS * 3 / 4);
     let large = batch(16_000);
     (0..60).for_each(|index| host.append(index % 32, &large));
+    host.produce((32, 16_000), 2.0 * RATE, 2, |_| {});
+    assert!(host.governor.headroom().is_gathering && host.model.latency_ns() <= 1_000_000);
+}
+
+#[test]
+fn a_small_commit_behind_a_large_one_does_not_pass_for_the_latency() {
+    let mut host = Host::new(SLOW, 1, 32);
+    host.produce((32, 16_000), 0.0, 1, |_| {});
+    host.advance(host.now_ns + PERIOD_NS * 3 / 4);
+    let large = batch(16_000);
+    (0..60).for_each(|index| host.append(index % 32, &large));
+    host.advance(host.now_ns + STEP_NS);
+    host.append(0, &batch(100));
+    host.advance(host.now_ns + STEP_NS);
+    assert_eq!(host.model.latency_ns(), 0);
     host.produce((32, 16_000), 2.0 * RATE, 2, |_| {});
     assert!(host.governor.headroom().is_gathering && host.model.latency_ns() <= 1_000_000);
 }

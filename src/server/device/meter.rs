@@ -4,7 +4,7 @@
 
 use super::Padded;
 use ringlog_machine::base::io::{
-    Governor, Headroom, PERIOD_NS, REQUEST_BYTES, Received, Scheduler, Totals, Window, operations, queued_ns,
+    Governor, Headroom, PERIOD_NS, Received, Scheduler, Totals, Window, operations, queued_ns, shows_latency,
 };
 use ringlog_storage::store::{AppendTotals, Pace, VolumeIx};
 use std::sync::atomic::AtomicU64;
@@ -34,7 +34,7 @@ struct Counts {
     queued_ns: AtomicU64,
     commits: AtomicU64,
     commit_ns: AtomicU64,
-    /// Of this period's small commits; 0 if it has none yet.
+    /// Of this period's commits that show the latency; 0 if it has none yet.
     fastest_commit_ns: AtomicU64,
     appended: AtomicU64,
     logged: AtomicU64,
@@ -81,11 +81,13 @@ impl Meter {
     }
 
     pub fn on_commit(&self, shard: usize, write: Completion) {
-        let (counts, took_ns) = (&self.shards[shard], write.ended_ns.saturating_sub(write.began_ns).max(1));
-        self.count(counts, write, true);
+        let Completion { bytes, began_ns, ended_ns } = write;
+        let (counts, took_ns) = (&self.shards[shard], ended_ns.saturating_sub(began_ns).max(1));
+        let previous_ns = self.count(counts, write, true);
         counts.commits.fetch_add(1, Relaxed);
         counts.commit_ns.fetch_add(took_ns, Relaxed);
-        if write.bytes <= REQUEST_BYTES && !(1..=took_ns).contains(&counts.fastest_commit_ns.load(Relaxed)) {
+        let is_sample = shows_latency(bytes, began_ns, ended_ns, previous_ns, self.latency_ns.load(Relaxed));
+        if is_sample && !(1..=took_ns).contains(&counts.fastest_commit_ns.load(Relaxed)) {
             counts.fastest_commit_ns.store(took_ns, Relaxed);
         }
     }
@@ -100,7 +102,13 @@ impl Meter {
         self.background.awaited_bytes.fetch_add(bytes, Relaxed);
     }
 
-    fn count(&self, counts: &Counts, Completion { bytes, began_ns, ended_ns }: Completion, is_write: bool) {
+    /// Returns when the drive's previous operation ended.
+    fn count(
+        &self,
+        counts: &Counts,
+        Completion { bytes, began_ns, ended_ns }: Completion,
+        is_write: bool,
+    ) -> u64 {
         let previous_ns = self.last_completion_ns.0.fetch_max(ended_ns, Relaxed);
         counts
             .queued_ns
@@ -108,6 +116,7 @@ impl Meter {
         counts.bytes.fetch_add(bytes, Relaxed);
         counts.written_bytes.fetch_add(if is_write { bytes } else { 0 }, Relaxed);
         counts.operations.fetch_add(operations(bytes), Relaxed);
+        previous_ns
     }
 
     /// The bytes of the commits and direct writes that have completed.

@@ -3,7 +3,7 @@
 use ringlog_storage::disk::block_floor;
 
 /// The fixed cost of a request, as the bytes that would take as long. So only commits up to this size show the drive's latency.
-pub const REQUEST_BYTES: u64 = 32 << 10;
+pub(super) const REQUEST_BYTES: u64 = 32 << 10;
 /// The speed that is assumed at first: that of a slow SSD.
 const INITIAL_BYTES_PER_S: f64 = 350e6;
 

@@ -15,6 +15,7 @@
 //! Contract of [`Governor`]: call [`observe`](Governor::observe) about every [`PERIOD_NS`]. Then give the volumes the pace of
 //! its [`policy`](Governor::policy), and the drive's [`Window`](super::Window) the size.
 
+use super::cost::REQUEST_BYTES;
 use super::estimate::Estimate;
 use super::gain;
 use super::model::{HEAVY, Limit, Model, NEAR, NOTABLE, REACHED};
@@ -79,8 +80,8 @@ struct Gathering {
 }
 
 impl Gathering {
-    fn observe(&mut self, now_ns: u64, rates: &Rates, limit: Option<f64>) {
-        let step = if rates.is_saturated() { 1 } else { -1 };
+    fn observe(&mut self, now_ns: u64, rates: &Rates, is_saturated: bool, limit: Option<f64>) {
+        let step = if is_saturated { 1 } else { -1 };
         self.saturated_periods = self.saturated_periods.saturating_add_signed(step).min(LASTING_PERIODS);
         if self.saturated_periods == LASTING_PERIODS {
             self.saturated_ns = Some(now_ns);
@@ -159,7 +160,7 @@ impl Governor {
         self.headroom.produce_bytes_per_second_max = Some(produce_bytes_per_second_max);
     }
 
-    /// `fastest_commit_ns` is of the [small](super::REQUEST_BYTES) commits since the last call, if there were any.
+    /// `fastest_commit_ns` is of the commits since the last call that [show the latency](super::shows_latency).
     pub fn observe(
         &mut self,
         model: &mut Model,
@@ -171,10 +172,15 @@ impl Governor {
         assert!(now_ns > last_ns, "a period has a length");
         let rates = Rates::between(&before, &totals, now_ns - last_ns);
         // Large operations complete in lumps, so a rate counts only if two periods in a row have reached it.
-        let sustained = rates.zip(&std::mem::replace(&mut self.previous, rates), f64::min);
+        let previous = std::mem::replace(&mut self.previous, rates);
+        let sustained = rates.zip(&previous, f64::min);
         self.average =
             self.average.zip(&rates, |old, new| old + (new - old) / f64::from(2 * LASTING_PERIODS));
-        if let Some(fastest_ns) = fastest_commit_ns {
+        // Small commits may overlap from the start, so that none shows the latency.
+        let is_unknown = model.latency_ns() == 0
+            && rates.commits > 0.0
+            && rates.bytes <= REQUEST_BYTES as f64 * rates.operations;
+        if let Some(fastest_ns) = fastest_commit_ns.or(is_unknown.then_some(UNQUEUED_NS_MIN)) {
             model.record_commit(fastest_ns, &rates, self.policy.pace.has_turns());
         }
         let limit = model.observe(&sustained);
@@ -188,7 +194,9 @@ impl Governor {
         // The peak may stem from a burst. Large operations at a limit show what the drive takes now.
         let is_shown = limit.is_some() && sustained.has_large_operations();
         let bytes_per_s = if is_shown { Some(sustained.bytes) } else { model.bytes.limit() };
-        self.gathering.observe(now_ns, &sustained, bytes_per_s);
+        // A lump moves queued time into the next period, so the minimum would hide a lasting saturation.
+        let is_saturated = rates.zip(&previous, f64::midpoint).is_saturated();
+        self.gathering.observe(now_ns, &sustained, is_saturated, bytes_per_s);
         // Beside a backlog read, the producers' rate says nothing about the drive.
         let is_limiting = self.gathering.needed_ns == Some(now_ns)
             && self.gathering.saturated_periods == LASTING_PERIODS
@@ -336,6 +344,35 @@ mod tests {
                 "{awaited_mb} MB/s, {queued_percent} %"
             );
         }
+    }
+
+    #[test]
+    fn a_latency_is_assumed_for_small_commits_that_always_overlap() {
+        let latencies_ns = [4_000, 400_000].map(|commit_bytes| {
+            let (mut model, mut governor) = (Model::default(), Governor::new(4, 4));
+            let totals =
+                Totals { bytes: 100 * commit_bytes, operations: 100, commits: 100, ..Totals::default() };
+            governor.observe(&mut model, 0, Totals::default(), None);
+            governor.observe(&mut model, PERIOD_NS, totals, None);
+            model.latency_ns()
+        });
+        assert_eq!(latencies_ns, [UNQUEUED_NS_MIN, 0]);
+    }
+
+    #[test]
+    fn a_saturation_lasts_although_operations_complete_in_lumps() {
+        let mut model = Model::default();
+        let (mut governor, mut totals) = (Governor::new(1, 4), Totals::default());
+        for (period, percent) in (0..20).zip([100, 120, 80].into_iter().cycle()) {
+            let bytes = 16_000 * percent;
+            totals.bytes += bytes;
+            totals.operations += bytes / 150_000;
+            totals.queued_ns += PERIOD_NS * percent / 100;
+            totals.appends.appended += bytes / 2;
+            totals.appends.logged += bytes / 2;
+            governor.observe(&mut model, period * PERIOD_NS, totals, None);
+        }
+        assert!(governor.headroom().is_gathering);
     }
 
     #[test]

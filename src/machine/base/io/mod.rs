@@ -29,12 +29,12 @@ mod turns;
 mod window;
 
 pub(crate) use bucket::{BURST_NS, Bucket};
-pub use cost::{Operation, REQUEST_BYTES};
+pub use cost::Operation;
 pub use governor::{Governor, Headroom, PERIOD_NS, Policy};
 pub use health::{DriveCheck, DriveState, DriveTimeouts, RunningReads, WriteWatch, Writes, slow_ms};
 pub use model::{Limit, Model};
 pub use pressure::Pressure;
-pub use rates::{Received, Totals, operations, queued_ns};
+pub use rates::{Received, Totals, operations, queued_ns, shows_latency};
 pub use scheduler::{
     Grant, IDLE_AFTER_NS, LOADED_PART, Load, PATIENCE_SLICES, Request, SLICE_NS_MIN, Scheduler,
 };

@@ -21,13 +21,14 @@ use super::cost::{Cost, Operation, Sample};
 use super::rates::{OPERATION_BYTES_MAX, Rates, UNQUEUED_NS_MIN};
 use serde::{Deserialize, Serialize};
 
-/// The levels of a load, as shares of a peak, a limit or the time. Below this one, a load is negligible...
+// The levels of a load, as shares of a peak, a limit or the time.
+/// A load below this share is negligible.
 pub(super) const NOTABLE: f64 = 0.1;
-/// ... from here it shows what the drive can do...
+/// A load of this share shows what the drive can do.
 pub(super) const HEAVY: f64 = 0.7;
-/// ... from here it queues. A drive that keeps up while a limit is only this share of the load does not have that limit...
+/// A load of this share queues. A limit is refuted if it is only this share of a load that does not.
 pub(super) const NEAR: f64 = 0.85;
-/// ... and from here it has reached the limit.
+/// A load of this share has reached the limit.
 pub(super) const REACHED: f64 = 0.95;
 /// A drive that is saturated below this share of both peaks shows no limit. A burst can raise a peak by half.
 const FAR_FROM_PEAK: f64 = 0.6;

@@ -1,5 +1,6 @@
 //! What a drive has done: the totals that shards and workers count, and their change in a period.
 
+use super::cost::REQUEST_BYTES;
 use ringlog_storage::store::AppendTotals;
 
 /// Larger requests count as several operations. Drives and cloud volumes split them too.
@@ -19,6 +20,15 @@ pub fn operations(bytes: u64) -> u64 {
 pub fn queued_ns(began_ns: u64, ended_ns: u64, previous_ns: u64, latency_ns: u64) -> u64 {
     // A synced write may be two operations in a row.
     ended_ns.saturating_sub(previous_ns.max(began_ns + (2 * latency_ns).max(UNQUEUED_NS_MIN)))
+}
+
+/// Whether a commit's duration is a sample of the drive's latency. It must be small. If another operation ended meanwhile, it may
+/// have queued behind that, so it counts only if it was fast.
+#[must_use]
+#[inline]
+pub fn shows_latency(bytes: u64, began_ns: u64, ended_ns: u64, previous_ns: u64, latency_ns: u64) -> bool {
+    bytes <= REQUEST_BYTES
+        && (previous_ns <= began_ns || ended_ns < began_ns + latency_ns.max(UNQUEUED_NS_MIN))
 }
 
 /// The bytes of Produce requests since the start.
