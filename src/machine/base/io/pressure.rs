@@ -1,14 +1,12 @@
 //! Whether a shard's foreground writes are a load, or only a trickle.
 
-use super::IDLE_AFTER_NS;
 use super::cost::charged;
+use super::{BURST_NS, IDLE_AFTER_NS};
 
 /// A shard is loaded above this rate: a few percent of a core, or 300 tiny writes a second with their fixed cost.
 const LIGHT_BYTES_PER_S: u64 = 10 << 20;
 /// Consumers that are behind are held back only above this rate: unlike other background work, they have a client waiting.
 const MODERATE_BYTES_PER_S: u64 = 2 * LIGHT_BYTES_PER_S;
-/// A burst is within a rate if that covers it in this time.
-const BURST_NS: u64 = 50_000_000;
 
 /// Two leaky buckets of one shard's writes, for the light and the moderate rate. Each value is the time at which one is empty.
 ///

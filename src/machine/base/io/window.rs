@@ -4,10 +4,8 @@
 //! [`resize`](Window::resize), and on every tick while a request waits, call [`next_grant`](Window::next_grant) until it
 //! returns `None`. Each grant is released once.
 
+use super::IDLE_AFTER_NS;
 use std::collections::VecDeque;
-
-/// If no turn was granted for this long, the next one is anyway. A shard that stands still must not stop the others.
-const PATIENCE_NS: u64 = 50_000_000;
 
 /// `T` identifies a request to the caller. Each caller has one request at a time, which bounds the queue.
 pub struct Window<T> {
@@ -42,8 +40,9 @@ impl<T> Window<T> {
         self.in_flight = self.in_flight.checked_sub(turns).expect("a turn is released once");
     }
 
+    /// A full window grants a turn too once the drive counts as idle. A shard that stands still must not stop the others.
     pub fn next_grant(&mut self, now_ns: u64) -> Option<T> {
-        if self.in_flight >= self.size && now_ns < self.since_ns + PATIENCE_NS {
+        if self.in_flight >= self.size && now_ns < self.since_ns + IDLE_AFTER_NS {
             return None;
         }
         let token = self.waiting.pop_front()?;
@@ -66,7 +65,7 @@ mod tests {
         assert_eq!(grants(&mut window, 0), [0, 1]);
         window.release(1);
         assert_eq!(grants(&mut window, 1), [2]);
-        assert!(grants(&mut window, PATIENCE_NS).is_empty());
-        assert_eq!(grants(&mut window, PATIENCE_NS + 1), [3]);
+        assert!(grants(&mut window, IDLE_AFTER_NS).is_empty());
+        assert_eq!(grants(&mut window, IDLE_AFTER_NS + 1), [3]);
     }
 }
