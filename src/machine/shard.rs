@@ -18,7 +18,7 @@ use std::io;
 use std::sync::Arc;
 
 /// The longest time between two whole ticks of a busy shard.
-const WHOLE_TICK_MS: u64 = 20;
+pub const WHOLE_TICK_MS: u64 = 20;
 
 /// The runtime of the group coordinators.
 pub type Groups<H> = CoordinatorRuntime<GroupCoordinator, H>;

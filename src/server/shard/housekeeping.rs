@@ -14,6 +14,7 @@ use ringlog_machine::base::connection::CloseReason;
 use ringlog_machine::control_plane::control::Isolation;
 use ringlog_machine::data_plane::partition::Lags;
 use ringlog_machine::data_plane::replica::{TICK_INTERVAL_MS_MAX, TIMEOUT_RESOLUTION_MS};
+use ringlog_machine::shard::WHOLE_TICK_MS;
 use std::cmp::Reverse;
 use std::ops::Bound;
 use std::rc::Rc;
@@ -63,8 +64,9 @@ pub(super) async fn run(shard: Rc<Shard>) {
         timing::check_stall(&shard, Doing::Upkeep, began_ns);
 
         // A long sleep follows only a whole tick, or the work without a deadline would wait for all of it.
-        let is_busy = shard.timers.take_activity() || !is_whole;
-        let longest_ms = if is_busy { BUSY_TICK_MS } else { TICK_INTERVAL_MS_MAX };
+        let idle_ms = if is_whole { TICK_INTERVAL_MS_MAX } else { WHOLE_TICK_MS };
+        let is_busy = shard.timers.take_activity();
+        let longest_ms = if is_busy { BUSY_TICK_MS } else { idle_ms };
         let next_timer_ms =
             shard.timers.next_deadline().map(|at_ms| at_ms.max(now_ms + TIMEOUT_RESOLUTION_MS));
         let deadline_ms = shard.driver.machine().next_deadline().into_iter().chain(next_timer_ms).min();
