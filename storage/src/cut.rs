@@ -5,8 +5,8 @@ mod search;
 use crate::chunk::AlignedBuffer;
 use crate::disk::mutant as disk_mutant;
 use crate::disk::{
-    BLOCK, Disk, Open, beside, block_ceil, cut_to_blocks, is_damage, is_full, make_dirs_durably, parent,
-    sync_failed,
+    BLOCK, Disk, Open, beside, block_ceil, cut_to_blocks, evict_folio, is_damage, is_full, make_dirs_durably,
+    parent, sync_failed,
 };
 use crate::job::{Files, Output, remove_if_there, unless_gone};
 use crate::mutant::{self, Mutant};
@@ -62,6 +62,7 @@ pub(crate) fn cut(disk: &dyn Disk, files: &Files, cut: &CutFiles) -> io::Result<
             output = copy_beside(disk, log, *bytes)?;
         } else {
             let file = files.get(disk, log)?;
+            evict_folio(&*file, block_ceil(*bytes))?;
             cut_to_blocks(&*file, *bytes)?;
             file.sync().map_err(sync_failed)?;
             if !disk_mutant::on(disk_mutant::Mutant::CacheKeptAfterTruncation) {

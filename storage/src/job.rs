@@ -480,7 +480,7 @@ fn read_block(disk: &dyn Disk, path: &str, position: u64, len: usize) -> io::Res
     Ok(block[..len].to_vec())
 }
 
-/// Cuts a segment behind its last block and syncs it: from now on it may be mapped and is never written again. One that is
+/// Cuts a segment behind its last block and syncs it: from now on it is never written again. One that is
 /// shorter than what was written to it is damaged, which is returned: it is not made longer.
 fn seal(disk: &dyn Disk, files: &Files, path: &str, bytes: u64) -> io::Result<Option<String>> {
     let file = files.get(disk, path)?;

@@ -262,9 +262,9 @@ impl Segments {
         self.purge(|opened| keys.map(|key| opened.cache.remove(&key)));
     }
 
-    /// Lets go of all files of a partition whose log was cut, and refuses what was planned before: it was cut `cuts`
-    /// times in all. Said between the cut of the files and [`job_done`](crate::store::Store::job_done), after which they
-    /// are written to again.
+    /// Closes all files of a partition whose log has been truncated `cuts` times, and refuses the reads that were planned earlier.
+    /// Call it before the job, so that no such read holds pages that the job changes. Call it again before
+    /// [`job_done`](crate::store::Store::job_done), because the job may have replaced files.
     pub fn cut(&self, dir: &str, cuts: u64) {
         self.purge(|opened| {
             opened.cuts.insert(dir.to_owned(), cuts);
@@ -359,6 +359,10 @@ impl Segments {
             segment.file.drop_cache();
             reading.bypass_cache();
             return Ok(None);
+        }
+        if let Ok(Some((FileRecords::Piped(_), _))) = result {
+            // A truncation protects only the pages that were held before it began.
+            self.lock().check(reading.segment())?;
         }
         reading.opened = Some(segment);
         result

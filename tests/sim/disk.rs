@@ -15,7 +15,7 @@ mod handle;
 mod pipe;
 mod rot;
 
-pub use pipe::{Folios, Held};
+pub use pipe::{FOLIO_BYTES, Folios, Held};
 pub use rot::Rot;
 
 use crate::inode::{Dir, File, Node, PIECE};

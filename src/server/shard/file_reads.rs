@@ -204,6 +204,8 @@ pub(super) async fn read(
             }
         }
     }
+    // It may hold the last reference to a mapping, and a shard must not unmap.
+    on_thread(shard, volume, Lane::Read, move |_, _| drop(reading)).await;
     None
 }
 
@@ -310,8 +312,8 @@ pub(super) async fn load_aborted(
     true
 }
 
-/// Reports a failed read to the partition's shard, and returns the error for the client. `None` if compaction or a move
-/// has replaced the segment: the caller plans the read again.
+/// Reports a failed read to the partition's shard, and returns the error for the client. `None` if the segment
+/// has been replaced or truncated: the caller plans the read again.
 pub(super) async fn report_error(
     shard: &Rc<Shard>,
     key: PartitionKey,

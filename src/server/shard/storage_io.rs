@@ -259,13 +259,16 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
     shard.storage.jobs_in_flight.update(|count| count + 1);
     let result = blocking_on(&shard, volume, lane, move || {
         let ((removed_files, removed_directory), truncated) = (job.removes(), job.cuts());
+        let close_truncated =
+            || truncated.iter().for_each(|(directory, truncations)| segments.cut(directory, *truncations));
+        close_truncated();
         let output = match job.class() {
             Some(class) => with_class(class, || job::run(&*disk, &files, job)),
             None => job::run(&*disk, &files, job),
         };
         removed_files.iter().for_each(|path| segments.forget(path));
         removed_directory.iter().for_each(|directory| segments.forget_below(directory));
-        truncated.iter().for_each(|(directory, truncations)| segments.cut(directory, *truncations));
+        close_truncated();
         output
     })
     .await;

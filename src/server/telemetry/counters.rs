@@ -66,7 +66,7 @@ shard_counters! {
     major_faults: Counter = "Major page faults on the shard's thread. Each stalls all its partitions.",
     backlog_cache_bytes: Gauge = "Memory used by the cache of older records, for consumers that are behind.",
     direct_write_bytes: Counter = "Bytes written straight to segments instead of the write-ahead log.",
-    spliced_bytes: Counter = "Bytes of sealed segments that were read for consumers and followers without a copy.",
+    spliced_bytes: Counter = "Bytes of segments that were read for consumers and followers without a copy.",
     segments_reused: Counter = "Segments that overwrite the file of an expired one instead of allocating a new file.",
     replica_copy_bytes: Counter = "Bytes sent or received under the adaptive throttle, for replicas that are out of sync.",
     replica_copy_limit_bytes_per_second: Gauge = "The rate to which the adaptive throttle holds copies; 0 while it holds none back.",

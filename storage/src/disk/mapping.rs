@@ -1,8 +1,9 @@
-//! The mapping of a sealed segment. It survives the loss of the file's pages.
+//! The mapping of a segment. It survives the loss of the file's pages.
 //!
-//! Ringlog does not truncate a file that it has mapped, but another program can. A read of the mapping then raises SIGBUS.
+//! If the log or another program truncates the file during a read of the mapping, that raises SIGBUS.
 //! The handler replaces the range that is being read with zeros, so its batches fail their checks, and are copied instead.
 
+use super::MAPPED_SIZES;
 use memmap2::{Advice, MmapOptions, MmapRaw, UncheckedAdvice};
 use std::cell::Cell;
 use std::fs::File;
@@ -26,7 +27,8 @@ pub(super) struct Mapping(pub MmapRaw);
 impl Mapping {
     pub fn new(file: &File) -> io::Result<Mapping> {
         PREVIOUS.get_or_init(install_handler);
-        let mapping = MmapOptions::new().map_raw_read_only(file)?;
+        let len = MAPPED_SIZES * file.metadata()?.len();
+        let mapping = MmapOptions::new().len(len as usize).map_raw_read_only(file)?;
         // A fault starts no read-ahead, and does not keep its page in the cache for longer.
         mapping.advise(Advice::Random)?;
         Ok(Mapping(mapping))
@@ -37,8 +39,8 @@ impl Mapping {
         if position + len > self.0.len() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        // SAFETY: the range is within the mapping. A sealed segment is neither written nor truncated while it is open. If
-        // another program does so, the bytes change or become zeros, and their only use is to be verified.
+        // SAFETY: the range is within the mapping, and no append touches it. After a truncation, or a write by another
+        // program, the bytes change or become zeros, and their only use is to be verified.
         let bytes = unsafe { std::slice::from_raw_parts(self.0.as_ptr().add(position), len) };
         assert_eq!(MAPPED.replace((bytes.as_ptr().addr(), len)), (0, 0), "a thread has one view at a time");
         Ok(View { bytes, is_not_send: PhantomData })

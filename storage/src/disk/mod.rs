@@ -13,6 +13,7 @@ mod parallel;
 mod real;
 pub(crate) mod splice;
 
+use crate::chunk::AlignedBuffer;
 use crate::mutant::Mutant;
 use std::any::Any;
 use std::io;
@@ -143,7 +144,7 @@ pub trait File: Send + Sync {
     fn load(&self, _position: u64, _len: u64) -> io::Result<()> {
         Ok(())
     }
-    /// Adds up to `len` bytes of a sealed segment to one of its disk's pipes, and returns their number.
+    /// Adds up to `len` bytes of a segment to one of its disk's pipes, and returns their number.
     ///
     /// # Errors
     /// As for [`File::read_at`]; `Unsupported` if a later write could change the bytes in the pipe.
@@ -272,15 +273,29 @@ pub fn cut_to_blocks(file: &dyn File, bytes: u64) -> io::Result<()> {
     if file.size()? < len { Ok(()) } else { file.set_len(len) }
 }
 
+/// A mapping has this many times its file's size, so that the file can grow.
+pub(crate) const MAPPED_SIZES: u64 = 2;
+/// No folio of the page cache crosses a multiple of this.
+pub(crate) const FOLIO_BYTES_MAX: u64 = 2 << 20;
+
 /// The length for one step of a gradual truncation, which would like to stop at `len`.
 ///
 /// A socket holds spliced pages after their file is closed, and a truncation inside a cached folio zeroes the rest of that
 /// folio. So the step then continues to a boundary that no folio crosses.
 #[must_use]
 pub fn truncation_step(file: &dyn File, len: u64) -> u64 {
-    const FOLIO_BYTES_MAX: u64 = 2 << 20;
     let is_cached = file.cached_bytes(len, 1) > 0 && !mutant::on(mutant::Mutant::TruncatesInsideFolio);
     if is_cached { len - len % FOLIO_BYTES_MAX } else { len }
+}
+
+/// Prepares the truncation of an open segment to `len`, which would zero the rest of a folio that a socket may hold. A direct
+/// write to the first block beyond `len` removes that folio from the page cache, even if the write then finds no space.
+pub(crate) fn evict_folio(file: &dyn File, len: u64) -> io::Result<()> {
+    if file.cached_bytes(len, 1) == 0 || mutant::on(mutant::Mutant::TruncatesHeldFolio) {
+        return Ok(());
+    }
+    file.write_at(len, &AlignedBuffer::zeroed(BLOCK))
+        .or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })
 }
 
 /// The folder part of a path, `""` for one at the top.

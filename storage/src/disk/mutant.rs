@@ -35,6 +35,10 @@ pub enum Mutant {
     TruncatesInsideFolio,
     /// A pipe returns to the pool with bytes in it.
     UsedPipePooled,
+    /// A pipe holds a folio that the next append writes to.
+    PipesWrittenFolio,
+    /// The truncation of an open segment zeroes a part of a folio that a socket holds.
+    TruncatesHeldFolio,
 }
 
 crate::mutant_switch!();

@@ -191,7 +191,7 @@ impl PartitionLog {
         }
     }
 
-    /// A seal is done: the segment may be mapped from now on.
+    /// A seal is done: the segment is never written again.
     pub fn seal_done(&mut self, base: i64) -> OpenSegment {
         assert!(self.flushing, "a seal was out");
         self.flushing = false;

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! active --rolled--> rolled --written out, cut, synced--> sealed --the log start has passed it--> dropped --files removed-->
-//! `---------- open: may be written -----------'           `------ never written again: may be mapped -------'
+//! `---------- open: may be written -----------'           `-------------- never written again --------------'
 //! ```
 
 mod chunk_sizes;

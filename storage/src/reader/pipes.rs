@@ -10,7 +10,8 @@
 //! pool. A socket holds the pages for longer: see [`truncation_step`](crate::disk::truncation_step).
 
 use crate::disk::mutant::{self, Mutant};
-use crate::disk::{BLOCK, Disk, File, Pipe, block_floor};
+use crate::disk::{BLOCK, Disk, FOLIO_BYTES_MAX, File, Pipe, block_floor};
+use crate::read_plan::ColdRead;
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
@@ -24,12 +25,19 @@ pub struct PipeLimits {
     pub bytes: usize,
     /// Fewer bytes are cheaper to copy.
     pub records_bytes_min: usize,
+    /// No folio crosses a multiple of this.
+    pub folio_bytes_max: u64,
 }
 
 impl Default for PipeLimits {
     /// No pipes. The size is the most that an unprivileged process gets by default.
     fn default() -> PipeLimits {
-        PipeLimits { count: 0, bytes: 1 << 20, records_bytes_min: 256 << 10 }
+        PipeLimits {
+            count: 0,
+            bytes: 1 << 20,
+            records_bytes_min: 256 << 10,
+            folio_bytes_max: FOLIO_BYTES_MAX,
+        }
     }
 }
 
@@ -70,10 +78,17 @@ impl Pipes {
         Some(Lease { pipe: Some(pipe), bytes: 0, pipes: self.clone() })
     }
 
-    /// Pipes for a range of a file, or `None` if it is small or too few are free. The range loses its end if that alone
+    /// Pipes for a range of a segment, or `None` if it is small or too few are free. The range loses its end if that alone
     /// would need one more pipe, because it begins inside a page.
-    pub fn window(&self, disk: &dyn Disk, range: Range<u64>) -> Option<PipedWindow> {
-        let PipeLimits { bytes, records_bytes_min, .. } = self.limits;
+    ///
+    /// A range must end before the folio that the next write may touch. That write would remove the held pages from the
+    /// mapping, so other pages would be verified than are sent.
+    pub fn window(&self, disk: &dyn Disk, read: &ColdRead, range: Range<u64>) -> Option<PipedWindow> {
+        let PipeLimits { bytes, records_bytes_min, folio_bytes_max, .. } = self.limits;
+        let is_final = read.sealed || range.end <= read.bytes - read.bytes % folio_bytes_max;
+        if !is_final && !mutant::on(Mutant::PipesWrittenFolio) {
+            return None;
+        }
         let len = Some((range.end - range.start) as usize).filter(|len| *len >= records_bytes_min)?;
         let count = len.div_ceil(bytes);
         let leases = (0..count).map(|_| self.take(disk)).collect::<Option<_>>()?;

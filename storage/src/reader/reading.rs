@@ -96,10 +96,10 @@ impl Reading {
         self
     }
 
-    /// Returns a large read of a sealed segment in pipes, if there are enough.
+    /// Returns a large read in pipes, if there are enough.
     #[must_use]
     pub fn piped(self) -> Reading {
-        Reading { may_pipe: self.read.sealed && !self.read.direct, ..self }
+        Reading { may_pipe: !self.read.direct, ..self }
     }
 
     /// Uses the buffers of this shard.
@@ -199,7 +199,8 @@ impl Reading {
         }
         if self.may_pipe
             && self.window.is_none()
-            && let Some(window) = self.piped.take().or_else(|| pipes.window(disk, from.position..to))
+            && let Some(window) =
+                self.piped.take().or_else(|| pipes.window(disk, &self.read, from.position..to))
         {
             let found = self.pipe_on(segment, window, from, piece_bytes);
             if found.is_some() || self.piped.is_some() {

@@ -4,7 +4,7 @@ use super::length::{WRONG_LENGTH, is_length_right};
 use super::reading::Window;
 use crate::batch::{BatchInfo, HEADER_BYTES, peek};
 use crate::buffers::{Buffer, Buffers};
-use crate::disk::{BLOCK, Disk, File, Open, is_damage, read_file};
+use crate::disk::{BLOCK, Disk, File, MAPPED_SIZES, Open, is_damage, read_file};
 use crate::index::{Place, SCAN_INTERVAL_BYTES, SegmentIndex};
 use crate::read_plan::ColdRead;
 use crate::reader::Searcher;
@@ -29,6 +29,8 @@ pub(super) struct Segment {
     /// The bytes that a complete index covers. The store indexes the rest. An index ends early at a corrupt batch.
     indexed: u64,
     is_sealed: bool,
+    /// The most that is read through its mapping.
+    mappable_bytes: u64,
     /// The size of the batch with which the last read began. Before the first read, any size is possible.
     pub batch_bytes: AtomicUsize,
     /// The bytes that were read through its mapping.
@@ -53,6 +55,7 @@ impl Segment {
             extended_bytes: AtomicUsize::new(0),
             indexed: Segment::indexed_for(read),
             is_sealed: read.sealed,
+            mappable_bytes: if read.sealed { read.bytes } else { MAPPED_SIZES * read.bytes },
             batch_bytes: AtomicUsize::new(usize::MAX),
             mapped_bytes: AtomicUsize::new(0),
             buffers: buffers.clone(),
@@ -85,7 +88,8 @@ impl Segment {
 
     /// With the page tables of its mapping.
     pub fn index_bytes(&self) -> usize {
-        let mapped_pages = self.mapped_bytes.load(Ordering::Relaxed).min(self.indexed as usize) / BLOCK;
+        let mapped_pages =
+            self.mapped_bytes.load(Ordering::Relaxed).min(self.mappable_bytes as usize) / BLOCK;
         self.index.encoded_bytes()
             + self.extended_bytes.load(Ordering::Relaxed)
             + mapped_pages * size_of::<u64>()
@@ -110,10 +114,11 @@ impl Segment {
         query(index)
     }
 
-    /// Whether this is what a read needs: the segment may have been sealed, or cut, since it was opened.
+    /// Whether this is what a read needs: the segment may have been sealed or truncated, or have outgrown its mapping.
     pub fn serves(&self, read: &ColdRead) -> bool {
         let needed = Segment::indexed_for(read);
-        self.is_sealed == read.sealed && (needed == 0 || self.indexed == needed)
+        let is_outgrown = read.bytes > self.mappable_bytes && self.mapped_bytes.load(Ordering::Relaxed) > 0;
+        !is_outgrown && self.is_sealed == read.sealed && (needed == 0 || self.indexed == needed)
     }
 
     /// How much of its segment a read needs the index of.

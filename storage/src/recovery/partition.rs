@@ -7,7 +7,8 @@ use crate::checkpoint::{PartitionState, SegmentState};
 use crate::chunk::AlignedBuffer;
 use crate::compaction::sweep;
 use crate::disk::{
-    BLOCK, Disk, File, Open, beside, block_ceil, block_floor, cut_to_blocks, is_damage, parent, replace_file,
+    BLOCK, Disk, File, Open, beside, block_ceil, block_floor, cut_to_blocks, evict_folio, is_damage, parent,
+    replace_file,
 };
 use crate::job::remove_if_there;
 use crate::layout;
@@ -341,6 +342,8 @@ pub(super) fn shorten(disk: &dyn Disk, state: &PartitionState) -> io::Result<()>
     let Ok(size) = disk.open(&path, Open::ReadDirect).and_then(|file| file.size()) else { return Ok(()) };
     if size > block_ceil(bytes) {
         let file = disk.open(&path, Open::Direct)?;
+        // The sockets of a killed process still send what they hold.
+        evict_folio(&*file, block_ceil(bytes))?;
         file.set_len(block_ceil(bytes))?;
         file.sync()?;
     }

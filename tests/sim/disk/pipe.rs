@@ -13,15 +13,20 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
-const FOLIO_BYTES: usize = 16 << 10;
+pub const FOLIO_BYTES: usize = 16 << 10;
 
 type Folio = Arc<Mutex<Vec<u8>>>;
 
-/// The folios of one file that have been spliced, by number.
+/// The folios of one file that have been spliced.
 #[derive(Default)]
-pub struct Folios(BTreeMap<usize, Folio>);
+pub struct Folios {
+    /// By number.
+    cached: BTreeMap<usize, Folio>,
+    /// The folio that each page was last spliced from, by that folio's number and the page's in it.
+    spliced: BTreeMap<(usize, usize), Weak<Mutex<Vec<u8>>>>,
+}
 
 /// Divides a range of a file into pages: the number of each one's folio, and its range in that.
 fn pages(range: Range<usize>) -> impl Iterator<Item = (usize, Range<usize>)> {
@@ -42,41 +47,46 @@ impl Folios {
             Arc::new(Mutex::new(bytes))
         };
         for (number, part) in pages(range).filter(|(_, part)| !part.is_empty()).take(pipe.slots) {
-            pipe.held.0.push_back((Arc::clone(self.0.entry(number).or_insert_with(|| load(number))), part));
+            let folio = self.cached.entry(number).or_insert_with(|| load(number));
+            self.spliced.insert((number, part.start / BLOCK), Arc::downgrade(folio));
+            pipe.held.0.push_back((Arc::clone(folio), part));
         }
         pipe.held.0.iter().map(|(_, part)| part.len()).sum()
     }
 
     pub fn map(&self, range: Range<usize>) -> Vec<u8> {
-        let page = |(number, part)| {
-            let folio = self.0.get(&number).filter(|folio| Arc::strong_count(folio) > 1);
-            (Arc::clone(folio.expect("SIGBUS: no pipe holds a mapped page")), part)
+        let page = |(number, part): (usize, Range<usize>)| {
+            let spliced = self.spliced.get(&(number, part.start / BLOCK)).map(Weak::as_ptr);
+            let is_held =
+                |folio: &&Folio| Arc::strong_count(folio) > 1 && spliced == Some(Arc::as_ptr(folio));
+            (Arc::clone(self.cached.get(&number).filter(is_held).expect("no pipe holds a mapped page")), part)
         };
         Held(pages(range).map(page).collect()).bytes()
     }
 
     pub fn cached_bytes(&self, position: usize, len: usize) -> usize {
-        let cached = pages(position..position + len).take_while(|(number, _)| self.0.contains_key(number));
+        let cached =
+            pages(position..position + len).take_while(|(number, _)| self.cached.contains_key(number));
         cached.map(|(_, part)| part.len()).sum()
     }
 
     pub fn on_write(&mut self, position: usize, mut bytes: &[u8], is_direct: bool) {
-        if self.0.is_empty() {
+        if self.cached.is_empty() {
             return;
         }
         for (number, part) in pages(position..position + bytes.len()) {
             let written = bytes.split_off(..part.len()).expect("the pages add up");
             if is_direct {
-                self.0.remove(&number);
-            } else if let Some(folio) = self.0.get(&number) {
+                self.cached.remove(&number);
+            } else if let Some(folio) = self.cached.get(&number) {
                 folio.lock().unwrap()[part].copy_from_slice(written);
             }
         }
     }
 
     pub fn on_truncate(&mut self, len: usize) {
-        self.0.split_off(&len.div_ceil(FOLIO_BYTES));
-        if let Some(folio) = self.0.get(&(len / FOLIO_BYTES)) {
+        self.cached.split_off(&len.div_ceil(FOLIO_BYTES));
+        if let Some(folio) = self.cached.get(&(len / FOLIO_BYTES)) {
             folio.lock().unwrap()[len % FOLIO_BYTES..].fill(0);
         }
     }

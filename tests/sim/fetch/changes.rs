@@ -7,7 +7,7 @@ use ringlog_storage::chunk::AlignedBuffer;
 use ringlog_storage::compression::DecodeLimits;
 use ringlog_storage::disk::{BLOCK, Disk, Open, truncation_step};
 use ringlog_storage::read_plan::ColdRead;
-use ringlog_storage::reader::{ScanRead, ScanWindow};
+use ringlog_storage::reader::{FileRecords, Reading, ScanRead, ScanWindow};
 use ringlog_storage::repair::PatchStatus;
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ pub enum Change {
     Compaction,
     Repair,
     Length,
-    SealedTruncation,
+    HeldTruncation,
     Deletion,
     Reuse,
 }
@@ -30,7 +30,7 @@ impl Change {
         Change::Compaction,
         Change::Repair,
         Change::Length,
-        Change::SealedTruncation,
+        Change::HeldTruncation,
         Change::Deletion,
         Change::Reuse,
     ];
@@ -42,25 +42,27 @@ impl World<'_> {
             (0..4).for_each(|_| self.broker.wait(500));
         }
         match change {
-            Change::None => {}
+            Change::None => self.append_during_read(),
             Change::Truncation => self.replace_last_record(),
             Change::Compaction => self.compact(),
             Change::Repair => self.damage_and_patch(),
             Change::Length => self.damage_length(),
-            Change::SealedTruncation => self.truncate_sealed(),
+            Change::HeldTruncation => self.truncate_held(),
             Change::Deletion => self.delete_sealed(false),
             Change::Reuse => self.delete_sealed(true),
         }
     }
 
-    /// Seals a segment of several folios, and sends it to a socket.
-    fn send_large_segment(&mut self) -> ColdRead {
+    /// Writes a segment of several folios, and sends it to a socket.
+    fn send_large_segment(&mut self, is_sealed: bool) -> ColdRead {
         self.broker.replicas.host().has_large_segments.set(true);
         self.broker.configure(&[("segment.bytes", "1048576")]);
         let (ix, offset) = (self.broker.ix(), self.values.len());
         for batches in [50, 80] {
             (0..batches).for_each(|_| self.append());
-            self.broker.replicas.store_mut().roll(ix);
+            if is_sealed {
+                self.broker.replicas.store_mut().roll(ix);
+            }
         }
         self.broker.wait(2_000);
         let (file, _) = self.read_batch(offset as i64, false);
@@ -68,9 +70,35 @@ impl World<'_> {
         file
     }
 
+    /// The segment grows between two pieces of a read that ends near its last written block.
+    fn append_during_read(&mut self) {
+        let (base, ix) = (self.send_large_segment(false).base, self.broker.ix());
+        let plan = |offset| Some((offset, self.broker.replicas.store().plan_file_read(ix, offset)?));
+        let written: Vec<_> = (base..self.values.len() as i64).map_while(plan).collect();
+        let (offset, (file, end)) =
+            written[written.len().saturating_sub(self.rng.pick(&[4, 8, 100]))].clone();
+        let mut reading = Reading::planned(ColdRead { direct: false, ..file }, offset, end, 20_000).piped();
+        let mut appends = 60;
+        let records = loop {
+            let directory = self.broker.directory();
+            if let Some((records, _)) =
+                directory.segments.read_on(&directory.disk, &mut reading, BLOCK).expect("a read")
+            {
+                break records;
+            }
+            if self.rng.percent(40) {
+                (0..std::mem::take(&mut appends)).for_each(|_| self.append());
+                self.broker.wait(2_000);
+            }
+        };
+        let is_piped = matches!(records, FileRecords::Piped(_));
+        self.counts.add("appends beside held pages", (is_piped && appends == 0).into());
+    }
+
     /// As after an unclean election.
-    fn truncate_sealed(&mut self) {
-        let (file, ix) = (self.send_large_segment(), self.broker.ix());
+    fn truncate_held(&mut self) {
+        let is_sealed = self.rng.percent(50);
+        let (file, ix) = (self.send_large_segment(is_sealed), self.broker.ix());
         let offset = self.rng.between(file.base as u64 + 1, file.end as u64 - 1) as i64;
         if self.broker.replicas.store_mut().truncate(ix, offset) {
             self.broker.run_until(|replicas| !replicas.store().is_truncating(ix));
@@ -80,7 +108,7 @@ impl World<'_> {
 
     /// Frees an expired segment's file in steps: all of it as the trash does, or as a seal does after it was reused.
     fn delete_sealed(&mut self, is_reused: bool) {
-        let (segment, ix) = (self.send_large_segment(), self.broker.ix());
+        let (segment, ix) = (self.send_large_segment(true), self.broker.ix());
         let (disk, path) = (self.broker.directory().disk.clone(), segment.location.to_string());
         let file = disk.open(&path, Open::Direct).expect("a segment");
         self.broker.replicas.store_mut().advance_start(ix, segment.end);

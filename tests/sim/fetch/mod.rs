@@ -31,7 +31,6 @@ use ringlog_machine::data_plane::replica::{
 use ringlog_storage::batch::{BatchBuilder, crc_is_right, split};
 use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::mutant as disk_mutant;
-use ringlog_storage::mutant as storage_mutant;
 use ringlog_storage::repair::mutant as repair_mutant;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -111,6 +110,7 @@ impl Simulated for World<'_> {
     const EXPECTED: &'static [&'static str] = &[
         "records from files",
         "records from pipes",
+        "appends beside held pages",
         "truncations of held pages",
         "deletions of held pages",
         "overwrites of held pages",
@@ -544,7 +544,8 @@ fn each_check_catches_its_bug() {
 
 #[test]
 fn catches_an_unchecked_length() {
-    for (check, seed) in [("a wrong length enlarges a read", 20), ("a wrong length moves a truncation", 48)] {
+    for (check, seed) in [("a wrong length enlarges a read", 126), ("a wrong length moves a truncation", 154)]
+    {
         must_be_caught::<World<'_>, _>(
             repair_mutant::Mutant::LengthUnchecked,
             repair_mutant::set,
@@ -557,9 +558,10 @@ fn catches_an_unchecked_length() {
 #[test]
 fn catches_each_change_of_pages_in_transit() {
     const CHANGED: &str = "a socket's pages have changed";
-    must_be_caught::<World<'_>, _>(storage_mutant::Mutant::TruncateInPlace, storage_mutant::set, CHANGED, 1);
     for (bug, check) in [
         (disk_mutant::Mutant::TruncatesInsideFolio, CHANGED),
+        (disk_mutant::Mutant::TruncatesHeldFolio, CHANGED),
+        (disk_mutant::Mutant::PipesWrittenFolio, "no pipe holds a mapped page"),
         (disk_mutant::Mutant::UsedPipePooled, "a pipe has its last owner's bytes"),
     ] {
         must_be_caught::<World<'_>, _>(bug, disk_mutant::set, check, 1);

@@ -1,6 +1,6 @@
 //! One broker with two data directories and one partition. It is its own controller, and completes all I/O at once.
 
-use crate::disk::{SimDisk, Survives};
+use crate::disk::{FOLIO_BYTES, SimDisk, Survives};
 use crate::rng::Rng;
 use ringlog_machine::base::awaited::Awaited;
 use ringlog_machine::base::capacity::Capacity;
@@ -92,7 +92,12 @@ pub struct Directory {
 
 impl Directory {
     fn new(disk: SimDisk) -> Directory {
-        let pipes = PipeLimits { count: 24, bytes: 4 << 10, records_bytes_min: 1_000 };
+        let pipes = PipeLimits {
+            count: 24,
+            bytes: 4 << 10,
+            records_bytes_min: 1_000,
+            folio_bytes_max: FOLIO_BYTES as u64,
+        };
         let segments = Segments::within(ReadLimits { files: 8, pipes, ..ReadLimits::default() }, 1);
         Directory { disk, segments, files: Files::new(8) }
     }

@@ -138,11 +138,11 @@ impl<H: Host> ReplicaView<'_, H> {
         }
     }
 
-    /// Whether compaction or the archive has replaced the segment of a read. If that read has failed, it is planned again.
+    /// Whether the segment of a read has been replaced, truncated or archived. If that read has failed, it is planned again.
     pub fn is_replaced(&self, key: &PartitionKey, segment: &ColdRead) -> bool {
         self.table.find(key).is_ok_and(|partition| {
             let (store, ix) = (&self.logs.store, partition.ix);
-            store.is_replaced(ix, segment)
+            !store.is_read_current(ix, segment)
                 || (self.logs.archive(partition).is_some() && segment.end <= store.start_offset(ix))
         })
     }

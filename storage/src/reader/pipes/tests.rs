@@ -4,12 +4,16 @@ use super::{PipeLimits, PipedRecords};
 use crate::batch::BatchBuilder;
 use crate::chunk::AlignedBuffer;
 use crate::compression::Codec;
+use crate::cut::{CutFiles, Keep, cut};
 use crate::disk::{BLOCK, Disk, Open, RealDisk, block_ceil, truncation_step};
+use crate::index::Place;
+use crate::job::Files;
 use crate::read_plan::{ColdRead, SegmentLocation};
 use crate::reader::{FileRecords, MAPPING_IDLE_MS, ReadLimits, Reading, Segments};
 use crate::store::VolumeIx;
 use std::io::{self, Read};
 use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixStream;
 use tempfile::TempDir;
 
@@ -51,7 +55,8 @@ impl Fixture {
             cuts: 0,
             epochs: crate::epochs::Epochs::new(),
         };
-        let pipes = PipeLimits { count: pipes, bytes: PIPE_BYTES, records_bytes_min: BLOCK };
+        let pipes =
+            PipeLimits { count: pipes, bytes: PIPE_BYTES, records_bytes_min: BLOCK, ..PipeLimits::default() };
         let segments = Segments::within(ReadLimits { pipes, ..ReadLimits::default() }, 1);
         Fixture { disk: RealDisk::new(directory.path()), directory, batches, read, segments }
     }
@@ -165,4 +170,40 @@ fn a_socket_keeps_its_bytes_while_the_file_is_overwritten_and_truncated() {
     let expected =
         [10, 250].map(|offset| fixture.can_splice().then(|| fixture.batches[offset..][..5].concat()));
     assert!(peers.map(|peer| peer.map(receive)) == expected);
+}
+
+#[test]
+fn an_open_segment_is_piped_up_to_its_last_folio_while_it_grows() {
+    let mut fixture = Fixture::new(4);
+    let bytes = fixture.batches.concat();
+    fixture.read.sealed = false;
+    fixture.segments = {
+        let pipes =
+            PipeLimits { count: 4, bytes: PIPE_BYTES, records_bytes_min: BLOCK, folio_bytes_max: 128 << 10 };
+        Segments::within(ReadLimits { pipes, ..ReadLimits::default() }, 1)
+    };
+    for (written, offset, is_piped) in [(20, 0, true), (20, 12, false), (39, 15, true), (400, 380, true)] {
+        let size = fixture.batches[0].len();
+        let file = std::fs::File::options().write(true).open(fixture.directory.path().join("0.log")).unwrap();
+        file.write_all_at(&bytes[..written * size], 0).unwrap();
+        file.set_len((written * size) as u64).unwrap();
+        fixture.read.bytes = (written * size) as u64;
+        fixture.read.start = Some(Place { offset: offset as i64, position: (offset * size) as u64 });
+        let received = fixture.piped(offset as i64, 60_000).map(send).map(receive);
+        let expected = (is_piped && fixture.can_splice()).then(|| fixture.batches[offset..][..5].concat());
+        assert!(received == expected, "offset {offset} of {written}");
+    }
+}
+
+#[test]
+fn a_socket_keeps_its_bytes_while_an_open_segment_is_truncated() {
+    let fixture = Fixture::new(4);
+    let peer = fixture.piped(10, 60_000).map(send);
+    let keep = Keep { log: "0.log".into(), bytes: 11 * fixture.batches[0].len() as u64, is_sealed: false };
+    let len = block_ceil(keep.bytes);
+    let files = CutFiles { dir: String::new(), cuts: 1, keep: Some(keep), remove: Vec::new(), aside: None };
+    cut(&fixture.disk, &Files::new(1), &files).unwrap();
+    assert!(peer.map(receive) == fixture.can_splice().then(|| fixture.batches[10..15].concat()));
+    let kept = std::fs::read(fixture.directory.path().join("0.log")).unwrap();
+    assert!(kept == fixture.batches.concat()[..len as usize]);
 }
