@@ -6,7 +6,7 @@
 //! | that of the last heavy load with full windows, over the share of the drive that it used | their runs cannot grow, so many bytes stay logged |
 //!
 //! A limit shows only when it is reached, so the estimate of an earlier process starts out as the second. That one is
-//! forgotten once the load is well above it, or reaches it without gathering.
+//! forgotten once the load is well above it, or reaches it without gathering, unless that load shows it again.
 
 use super::model::{HEAVY, NEAR, NOTABLE, REACHED};
 use super::rates::Rates;
@@ -37,14 +37,14 @@ impl Estimate {
         let used = write_limit.map(|limit| average.written_bytes / limit).filter(|used| *used >= HEAVY);
         // Appends explain two writes of each byte. More are those of compaction or a move.
         let are_own_writes = average.written_bytes <= 2.0 * GATHERED_COST * average.appended;
+        let refuting_share = if is_gathering { 1.0 / NEAR } else { REACHED };
+        self.observed.take_if(|rate| average.appended > refuting_share * *rate);
         // At the start of a saturation, the average is too low.
         if limited.is_some_and(|rate| average.appended >= REACHED * rate) {
             self.observed = are_full.then_some(average.appended);
         } else if let Some(used) = used.filter(|_| are_full && are_own_writes) {
             self.observed = Some(average.appended / used.min(1.0));
         }
-        let refuting_share = if is_gathering { 1.0 / NEAR } else { REACHED };
-        self.observed.take_if(|rate| average.appended > refuting_share * *rate);
     }
 
     /// `passed` is the share of the appended bytes that cannot be gathered.
@@ -77,6 +77,16 @@ mod tests {
             estimate.observe(&rates, limited, write_limit, is_gathering);
             assert_eq!(estimate.bytes_per_s(write_limit, 0.0).unwrap_or(0.0).round(), expected, "{case}");
         }
+    }
+
+    #[test]
+    fn full_windows_that_use_up_a_drive_without_a_queue_show_its_rate() {
+        let (appended, written_bytes, received) = (20.0, 40.0, 7.0);
+        let rates =
+            Rates { appended, written_bytes, received, received_with_full_window: received, ..Rates::default() };
+        let mut estimate = Estimate::default();
+        estimate.observe(&rates, None, Some(40.0), false);
+        assert_eq!(estimate.bytes_per_s(Some(40.0), 0.0), Some(20.0));
     }
 
     #[test]
