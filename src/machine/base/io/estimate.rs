@@ -82,8 +82,13 @@ mod tests {
     #[test]
     fn full_windows_that_use_up_a_drive_without_a_queue_show_its_rate() {
         let (appended, written_bytes, received) = (20.0, 40.0, 7.0);
-        let rates =
-            Rates { appended, written_bytes, received, received_with_full_window: received, ..Rates::default() };
+        let rates = Rates {
+            appended,
+            written_bytes,
+            received,
+            received_with_full_window: received,
+            ..Rates::default()
+        };
         let mut estimate = Estimate::default();
         estimate.observe(&rates, None, Some(40.0), false);
         assert_eq!(estimate.bytes_per_s(Some(40.0), 0.0), Some(20.0));

@@ -80,7 +80,13 @@ struct Gathering {
 }
 
 impl Gathering {
-    fn observe(&mut self, now_ns: u64, rates: &Rates, is_saturated: bool, limit: Option<f64>) {
+    fn observe(
+        &mut self,
+        now_ns: u64,
+        [rates, average]: [&Rates; 2],
+        is_saturated: bool,
+        limit: Option<f64>,
+    ) {
         let step = if is_saturated { 1 } else { -1 };
         self.saturated_periods = self.saturated_periods.saturating_add_signed(step).min(LASTING_PERIODS);
         if self.saturated_periods == LASTING_PERIODS {
@@ -92,9 +98,9 @@ impl Gathering {
             |bytes: f64, share: f64| limit.is_some_and(|limit| bytes + rates.indebted_bytes > share * limit);
         // Gathering saves nothing if little is logged.
         let is_logging = limit.is_some_and(|limit| rates.logged > NOTABLE * limit);
-        // Producers that wait for a saturated drive show less than their load.
+        // Producers that wait for a saturated drive show less than their load, and nothing while their memory is used up.
         let is_limiting = self.saturated_periods == LASTING_PERIODS
-            && limit.is_some_and(|limit| rates.appended > NOTABLE * limit);
+            && limit.is_some_and(|limit| rates.appended.max(average.appended) > NOTABLE * limit);
         // The scheduler lets readers wait instead of commits, so a drive that they use up need not look saturated.
         // Without any queue, it is not the drive that limits them.
         let has_readers = rates.awaited_bytes > 0.0;
@@ -196,7 +202,7 @@ impl Governor {
         let bytes_per_s = if is_shown { Some(sustained.bytes) } else { model.bytes.limit() };
         // A lump moves queued time into the next period, so the minimum would hide a lasting saturation.
         let is_saturated = rates.zip(&previous, f64::midpoint).is_saturated();
-        self.gathering.observe(now_ns, &sustained, is_saturated, bytes_per_s);
+        self.gathering.observe(now_ns, [&sustained, &self.average], is_saturated, bytes_per_s);
         // Beside a backlog read, the producers' rate says nothing about the drive.
         let is_limiting = self.gathering.needed_ns == Some(now_ns)
             && self.gathering.saturated_periods == LASTING_PERIODS
@@ -373,6 +379,40 @@ mod tests {
             governor.observe(&mut model, period * PERIOD_NS, totals, None);
         }
         assert!(governor.headroom().is_gathering);
+    }
+
+    /// Runs periods with these MB/s appended, logged and written, and this percentage of queued time. Returns whether each
+    /// phase ends with gathering.
+    fn gathers_after<const N: usize>(phases: [(u32, [u64; 3], u64); N]) -> [bool; N] {
+        let (mut model, mut governor) = (Model::default(), Governor::new(1, 4));
+        let (mut totals, mut now_ns) = (Totals::default(), 0);
+        phases.map(|(periods, rates, queued_percent)| {
+            for _ in 0..periods {
+                let [appended, logged, written] = rates.map(|mb| mb * PERIOD_NS / 1_000);
+                totals.bytes += written;
+                totals.written_bytes += written;
+                totals.operations += written / 200_000;
+                totals.queued_ns += PERIOD_NS * queued_percent / 100;
+                totals.appends.appended += appended;
+                totals.appends.logged += logged;
+                now_ns += PERIOD_NS;
+                governor.observe(&mut model, now_ns, totals, None);
+            }
+            governor.headroom().is_gathering
+        })
+    }
+
+    #[test]
+    fn flushes_that_fall_behind_on_a_busy_drive_start_gathering() {
+        assert_eq!(gathers_after([(20, [60, 60, 125], 68)]), [false], "they keep up");
+        assert_eq!(gathers_after([(20, [75, 75, 125], 15)]), [false], "the drive has time");
+        assert_eq!(gathers_after([(12, [75, 75, 125], 68)]), [true]);
+    }
+
+    #[test]
+    fn gathering_outlasts_producers_that_wait_for_memory() {
+        let phases = [(20, [75, 75, 125], 100), (7, [0, 0, 125], 100), (40, [0, 0, 125], 100)];
+        assert_eq!(gathers_after(phases), [true, true, false]);
     }
 
     #[test]

@@ -45,8 +45,10 @@ const MEDIUM_BYTES: f64 = 65_536.0;
 const DECAY: f64 = 1.0 - 1.0 / 64.0;
 
 impl Rates {
+    /// The scheduler lets flushes wait instead of commits, so while they fall behind, a queue for most of the time suffices.
     pub fn is_saturated(&self) -> bool {
-        self.queued_share >= NEAR
+        let is_behind = self.written_bytes < REACHED * (self.appended + self.logged);
+        self.queued_share >= NEAR || (is_behind && self.queued_share > 0.5)
     }
 
     /// The written bytes that the load is worth, if it is mostly writes.
