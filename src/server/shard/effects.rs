@@ -148,11 +148,7 @@ fn drain(shard: &Rc<Shard>, now: Time) {
         }
         publish_debts(shard, volume);
     }
-    // The next tick starts the timer for stating the last commit as durable.
-    let is_tick_late = shard.timing.ticks_after(now.ms());
-    if any_wal(shard, |wal| !wal.is_idle() || (is_tick_late && wal.has_unstated()))
-        || shard.store().is_checkpointing()
-    {
+    if any_wal(shard, |wal| !wal.is_idle()) || shard.store().is_checkpointing() {
         shard.timers.note_activity();
     }
 }

@@ -99,8 +99,6 @@ pub const FLUSHES_MAX: usize = 8;
 pub const REMOVALS_MAX: usize = 2;
 /// Jobs that may sync files for a checkpoint at once, apart from those: there may be thousands of files.
 pub const SYNCS_MAX: usize = 6;
-/// After how long an idle log states its durable LSN, ms.
-const STATE_DURABLE_AFTER_MS: u64 = 5;
 /// After how long a job that found the disk full is tried again, ms.
 const RETRY_FULL_AFTER_MS: u64 = 250;
 

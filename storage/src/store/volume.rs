@@ -21,7 +21,7 @@ use super::removal::{Conditions, Removals};
 use super::reuse::{Reuse, StartCause};
 use super::space::Space;
 use super::truncate::Truncations;
-use super::{Event, PartitionIx, STATE_DURABLE_AFTER_MS, ShardState, StoreSettings, StoreState, VolumeIx};
+use super::{Event, PartitionIx, ShardState, StoreSettings, StoreState, VolumeIx};
 use crate::PartitionKey;
 use crate::background::Debt;
 use crate::batch::{BatchInfo, Checked};
@@ -41,8 +41,9 @@ use std::collections::VecDeque;
 /// check of retention: a stream processor deletes what it has read every few seconds.
 const ROOM_AT_ONCE: u64 = 1 << 20;
 
-/// After how long an idle WAL states its durable LSN while the drive is short of time, ms. That costs an operation.
-const STATE_DURABLE_LATE_MS: u64 = 100;
+/// After how long an idle WAL states its durable LSN, ms. That costs a commit, which under a light load would otherwise
+/// follow every record.
+const STATE_DURABLE_AFTER_MS: u64 = 100;
 
 /// An append whose commit is not durable.
 struct Pending {
@@ -491,10 +492,6 @@ impl<B: CommitBuffer> Volume<B> {
         Some(self.cycle.due_ms(is_large))
     }
 
-    fn state_durable_after_ms(&self) -> u64 {
-        if self.gather.pace().has_turns() { STATE_DURABLE_LATE_MS } else { STATE_DURABLE_AFTER_MS }
-    }
-
     pub fn tick(&mut self, shard: &mut ShardState) {
         let now_ms = shard.now_ms;
         let has_room = self.has_room_for_spare_files();
@@ -504,7 +501,7 @@ impl<B: CommitBuffer> Volume<B> {
         self.jobs.tick(now_ms);
         if !self.wal.is_idle() || !self.wal.has_unstated() {
             self.idle_since = None;
-        } else if now_ms >= *self.idle_since.get_or_insert(now_ms) + self.state_durable_after_ms() {
+        } else if now_ms >= *self.idle_since.get_or_insert(now_ms) + STATE_DURABLE_AFTER_MS {
             self.wal.state_durable();
         }
         if self.checkpoint_deadline(now_ms).is_some_and(|due_ms| now_ms >= due_ms) {
@@ -514,7 +511,7 @@ impl<B: CommitBuffer> Volume<B> {
 
     pub fn next_deadline(&self, now_ms: u64) -> Option<u64> {
         let state = if self.wal.is_idle() && self.wal.has_unstated() {
-            Some(self.idle_since.unwrap_or(now_ms) + self.state_durable_after_ms())
+            Some(self.idle_since.unwrap_or(now_ms) + STATE_DURABLE_AFTER_MS)
         } else {
             None
         };
