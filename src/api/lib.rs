@@ -51,6 +51,7 @@ pub mod describe_quorum;
 pub mod describe_share_group_offsets;
 pub mod describe_topic_partitions;
 pub mod describe_transactions;
+pub mod describe_usage;
 pub mod describe_user_scram_credentials;
 pub mod elect_leaders;
 pub mod end_txn;

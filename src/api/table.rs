@@ -9,6 +9,7 @@ use crate::balance::{self, AlterBalanceRequest, DescribeBalanceRequest};
 use crate::describe_archive::DescribeArchiveRequest;
 use crate::describe_compaction::DescribeCompactionRequest;
 use crate::describe_latency::DescribeLatencyRequest;
+use crate::describe_usage::DescribeUsageRequest;
 use crate::exchange::{self, Messages, Steps};
 use crate::export::ExportRequest;
 use crate::export_metadata::ExportMetadataRequest;
@@ -405,6 +406,8 @@ apis! {
         versions(0, 0).body_bytes_max(4 << 20).exclusive(), "create, change and delete roles";
     20_015 AlterAccess(AlterAccessRequest) => acls::alter_access,
         versions(0, 0).since_level(LEVEL_15).body_bytes_max(8 << 20).exclusive(), "change roles and ACLs at once";
+    20_016 DescribeUsage(DescribeUsageRequest) => usage::describe,
+        versions(0, 0).since_level(LEVEL_15).exclusive(), "the traffic and cost of clients and topics";
 }
 
 /// The slot of the API with this key, if it is served.

@@ -35,6 +35,7 @@ mod serving;
 mod start;
 mod store;
 mod tls;
+mod top;
 mod topic;
 mod transaction;
 mod tune;
@@ -118,7 +119,9 @@ enum Command {
     Apply(declared::ApplyArgs),
     /// Create certificates and settings for a secured cluster
     Tls(tls::Args),
-    /// Show, record or plot a broker's request latency by stage
+    /// Show the users, clients, topics and partitions that cost the cluster the most
+    Top(top::TopArgs),
+    /// Show, record or plot request latency by stage
     Latency(latency::LatencyArgs),
     /// Generate load and measure throughput and latency
     Bench(bench::BenchArgs),
@@ -188,6 +191,7 @@ pub fn run() -> ExitCode {
         Command::Export(args) => declared::export(&args),
         Command::Apply(args) => declared::apply(&args),
         Command::Tls(args) => tls::run(&args),
+        Command::Top(args) => top::run(&args),
         Command::Latency(args) => latency::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Check(args) => check::run(&args),

@@ -12,6 +12,9 @@ use super::failure::Failure;
 use ringlog_machine::base::escape;
 use ringlog_platform::stderr::say;
 
+/// Clears a terminal, so that the next table takes the place of the previous one.
+pub const CLEAR: &str = "\x1b[H\x1b[2J";
+
 /// Prints one JSON document on one line.
 pub fn print_json(value: &Value) -> Result<(), Failure> {
     print_raw(&escape::json(&value.to_string()))

@@ -3,10 +3,12 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::failure::Failure;
+use ringlog_platform::clock::monotonic_ms;
 
 /// The signals that ask for a graceful stop. SIGHUP is not among them if the process was started to ignore it, as by
 /// `nohup`.
@@ -40,6 +42,18 @@ impl Stop {
             .try_for_each(register)
             .map_err(|error| Failure::failed(format!("cannot handle signals: {error}")))?;
         Ok(Stop(flag))
+    }
+
+    /// Sleeps for at least one check of the flag. Returns false if a stop has ended the sleep.
+    pub fn sleep(&self, ms: u64) -> bool {
+        const CHECK_MS: u64 = 50;
+        let due_ms = monotonic_ms().saturating_add(ms.max(CHECK_MS));
+        while !self.asked()
+            && let left_ms @ 1.. = due_ms.saturating_sub(monotonic_ms())
+        {
+            std::thread::sleep(Duration::from_millis(left_ms.min(CHECK_MS)));
+        }
+        !self.asked()
     }
 
     /// Whether a stop was asked for.

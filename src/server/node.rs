@@ -195,7 +195,7 @@ impl<M> SharedState<M> {
             replicas: Replicas { shards_copying: per_shard(shards), ..Replicas::default() },
             connections: Connections::new(shards),
             security: Arc::new(security),
-            recorder: Arc::new(Recorder::new()),
+            recorder: Arc::new(Recorder::new(shards)),
             remote: None,
             lifecycle: Lifecycle::default(),
             perturb: Source::current(),

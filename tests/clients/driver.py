@@ -27,14 +27,14 @@ MODULES = ["test_protocol", "test_protocol_topics", "test_protocol_log", "test_p
            "test_librdkafka", "test_librdkafka_groups", "test_librdkafka_admin", "test_kafka_python", "test_aiokafka", "test_kafkajs", "test_java_tools", "test_java_client",
            "test_go", "test_compaction", "test_transactions", "test_hdr", "test_prometheus", "test_security", "test_authorization",
            "test_authorization_groups", "test_groups", "test_group_tools", "test_schemas", "test_registry", "test_replay",
-           "test_streams_groups", "test_kerberos", "test_together"]
+           "test_streams_groups", "test_kerberos", "test_top", "test_together"]
 # These tests mostly wait for timers, so each counts as a part of a job.
 IDLE = ["protocol.consumer_pauses*", "kafka_python.*_assignor", "kcat", "librdkafka", "kafkajs.admin", "java_client.groups_*"]
 IDLE_SHARE = 0.5
 # --short leaves out the tests in HEAVY, except those in KEPT. Each client and each feature keeps a test.
 HEAVY = ["java", "security", "groups", "group_tools", "together", "transactions", "compaction", "batches", "librdkafka_groups",
          "kafka_python.*_assignor", "protocol.consumer_pauses*", "registry.serializers", "kerberos.java",
-         "prometheus.board"]
+         "prometheus.board", "top.findings"]
 KEPT = ["java_tools.get_offsets", "java_client.acksAndIdempotence", "security.librdkafka", "groups.franz_go_rebalance",
         "groups.librdkafka_queue", "transactions.librdkafka", "compaction.librdkafka", "librdkafka_groups.cooperative_assignor"]
 TAIL_LINES = 40

@@ -40,9 +40,9 @@ test('the keyboard alone finds a topic and opens a record', async ({ open }) => 
 test('every section fits a narrow window, and the theme is remembered', async ({ open }) => {
   const page = await open('/topics/%E0', { viewport: { width: 400, height: 800 }, colorScheme: 'dark' });
   await see(page, 'There is no such page');
-  for (const name of ['Cluster', 'Latency', 'Topics', 'Schemas', 'Groups', 'Transactions', 'Security']) {
+  for (const name of ['Cluster', 'Latency', 'Top', 'Topics', 'Schemas', 'Groups', 'Transactions', 'Security']) {
     await press(page, 'Menu');
-    await page.getByRole('navigation', { name: 'Main' }).getByText(name).click();
+    await page.getByRole('navigation', { name: 'Main' }).getByText(name, { exact: true }).click();
     await page.getByRole('heading', { name, level: 1 }).waitFor();
     await eventually(async () => (await page.getByLabel('Loading').count()) === 0);
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 400, name);

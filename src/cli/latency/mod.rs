@@ -1,37 +1,36 @@
-//! `ringlog latency`: where the time of a running broker's requests goes, stage by stage; and pictures of it.
+//! `ringlog latency`: where the time of requests goes, stage by stage; and pictures of it.
 
-mod describe;
+pub(crate) mod describe;
+mod interval;
 pub(crate) mod plot;
 mod record;
 mod show;
+mod source;
 
 pub(super) use describe::describe;
 
 use std::io::Write;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::thread;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use hdrhistogram::serialization::V2DeflateSerializer;
 
+use interval::{Interval, brokers_text};
+use ringlog_api::table::{FAILOVER_SLOT, slot_name};
 use ringlog_client::failure::Failure;
-use ringlog_client::hdr;
-use ringlog_client::secret;
-use ringlog_client::security::HttpSecurityArgs;
 use ringlog_client::stop::Stop;
-use ringlog_client::units;
+use ringlog_client::{ConnectArgs, hdr, secret, units};
+use ringlog_machine::base::latency::Query;
 use ringlog_machine::cluster::security::Secret;
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_platform::units::duration_ms;
-use ringlog_server::telemetry::get::get;
-use ringlog_server::telemetry::io::LatencyReport;
+use ringlog_server::telemetry::history::Difference;
+use source::{Port, Source};
 
-/// How long a broker may take to answer.
-const ANSWER_MS: u64 = 5_000;
-/// Ctrl-C is looked for so often.
-const LOOK_MS: u64 = 50;
+const DEFAULT_HTTP: &str = "127.0.0.1:9640";
+/// A longer interval is the sum of several polls. Brokers keep single seconds only briefly, and a stall explains only the
+/// requests of its own poll.
+const POLL_MS_MAX: u64 = 2_000;
 
 /// Options of `ringlog latency`.
 #[derive(Args, Debug)]
@@ -51,11 +50,23 @@ enum LatencyCommand {
 
 #[derive(Args, Debug)]
 struct WatchArgs {
-    /// Address of the broker's HTTP server; https:// connects with TLS
-    #[arg(long, value_name = "[https://]HOST:PORT", default_value = "127.0.0.1:9640", value_parser = http_address)]
-    http: HttpAddress,
+    /// HTTP server of one broker, which is used unless --bootstrap, --node, --topic or --user is set; https:// connects with TLS [default: 127.0.0.1:9640]
+    #[arg(long, value_name = "[https://]HOST:PORT", value_parser = http_address, conflicts_with_all = ["node", "topic", "user"])]
+    http: Option<HttpAddress>,
     #[command(flatten)]
     token: HttpToken,
+    /// Show only this broker
+    #[arg(long, value_name = "ID")]
+    node: Option<i32>,
+    /// Show only this API, such as Produce or OffsetCommit, with its stages
+    #[arg(long, value_name = "NAME", value_parser = api_name, conflicts_with = "stalls")]
+    api: Option<String>,
+    /// Show only the requests for this topic
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["since_start", "stalls"])]
+    topic: Option<String>,
+    /// Show only the requests of this user
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["since_start", "stalls"])]
+    user: Option<String>,
     /// Time that each table covers
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration_ms)]
     interval: u64,
@@ -74,11 +85,15 @@ struct WatchArgs {
     /// Also write an HdrHistogram log (V2) for `ringlog latency plot`, tagged by API and stage
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
-    /// Print JSON instead of tables, one document per interval
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    security: HttpSecurityArgs,
+    connect: ConnectArgs,
+}
+
+fn api_name(text: &str) -> Result<String, String> {
+    let known = (0..=FAILOVER_SLOT).map(slot_name).find(|name| name.eq_ignore_ascii_case(text));
+    known
+        .map(String::from)
+        .ok_or_else(|| "no API has this name; try Produce, Fetch or '(replica)'".to_owned())
 }
 
 #[derive(Args, Debug)]
@@ -114,60 +129,79 @@ pub fn run(args: &LatencyArgs) -> Result<(), Failure> {
     }
 }
 
-fn ask(
-    address: &str,
-    tls: Option<&Arc<rustls::ClientConfig>>,
-    token: Option<&Secret>,
-) -> Result<LatencyReport, Failure> {
-    let body = get(address, "/latency", ANSWER_MS, tls.cloned(), token).map_err(|why| {
-        Failure::failed(format!(
-            "{why}; check that the broker is running and that --http is the address of its HTTP server, with https:// if it uses TLS"
-        ))
-    })?;
-    serde_json::from_slice(&body).map_err(|error| {
-        Failure::failed(format!("cannot parse the /latency response of {address}: {error}; check that --http is a Ringlog broker of this version"))
-    })
+impl WatchArgs {
+    fn source(&self) -> Result<Source, Failure> {
+        let (api, user, topic) = (self.api.clone(), self.user.clone(), self.topic.clone());
+        let query = Query { api, user, topic, ..Query::default() };
+        let names_cluster = !self.connect.bootstrap.is_empty() || self.node.is_some() || query.is_filtered();
+        let port = if names_cluster && self.http.is_none() {
+            Port::Client {
+                client: Box::new(
+                    self.connect.client()?.with_timeout(self.connect.timeout.min(describe::WAIT_MS)),
+                ),
+                node: self.node,
+            }
+        } else {
+            let default = || HttpAddress { address: DEFAULT_HTTP.to_owned(), is_https: false };
+            let HttpAddress { address, is_https } = self.http.clone().unwrap_or_else(default);
+            Port::Http {
+                address,
+                tls: self.connect.security.http.resolve(is_https)?,
+                token: self.token.read()?,
+            }
+        };
+        Ok(Source::new(port, query))
+    }
 }
 
 fn watch(args: &WatchArgs) -> Result<(), Failure> {
-    let tls = args.security.resolve(args.http.is_https)?;
-    let token = args.token.read()?;
-    let mut before = ask(&args.http.address, tls.as_ref(), token.as_ref())?;
+    let (mut source, as_json) = (args.source()?, args.connect.json);
     if args.slowest {
-        return show::slowest(&before, args.json);
+        return show::slowest(&source.totals()?, as_json);
     }
     if args.stalls {
-        return show::stalls(&before.requests, args.json);
+        return show::stalls(&source.totals()?, as_json);
     }
-    if args.since_start {
-        // Of those only the last are known.
-        before.requests.executors.iter_mut().for_each(|one| one.stalls.clear());
-        return show::interval(&before, before.requests.uptime_ms, args.json, false);
+    if !args.since_start {
+        return follow(args, source);
     }
+    let totals = source.totals()?.into_iter().map(|mut report| {
+        // Only the latest stalls are known.
+        report.requests.executors.iter_mut().for_each(|executor| executor.stalls.clear());
+        Difference { round: 0, duration_ms: report.requests.uptime_ms, report }
+    });
+    show::interval(&Interval::sum(&totals.collect::<Vec<_>>()), as_json, false)
+}
+
+/// Shows and records one interval after the other.
+fn follow(args: &WatchArgs, mut source: Source) -> Result<(), Failure> {
+    source.differences()?;
     let (mut out, mut serializer) = (hdr::create(args.record.as_deref())?, V2DeflateSerializer::new());
     let mut log = hdr::begin(&mut out, &mut serializer, "ringlog latency: request latency by API and stage")?;
-    hdr::write_workload(&mut log, &format!("Requests served by broker {}", before.requests.node_id))?;
-    let began_ms = before.requests.uptime_ms;
-    let stop = Stop::install()?;
+    hdr::write_workload(
+        &mut log,
+        &format!("Requests served by {}", brokers_text(source.nodes().into_iter())),
+    )?;
+    let (stop, mut at_ms) = (Stop::install()?, 0);
     let end_ms = args.duration.map_or(u64::MAX, |duration| monotonic_ms() + duration);
+    // Brokers count users and topics by whole seconds.
+    let interval_ms =
+        if args.user.is_some() || args.topic.is_some() { args.interval.max(1_000) } else { args.interval };
+    let repeats = args.duration.is_none_or(|duration| duration > interval_ms);
     while !stop.asked() && monotonic_ms() < end_ms {
-        let due_ms = (monotonic_ms() + args.interval.max(LOOK_MS)).min(end_ms);
-        while !stop.asked() && monotonic_ms() < due_ms {
-            thread::sleep(Duration::from_millis(LOOK_MS.min(due_ms - monotonic_ms().min(due_ms))));
+        let (due_ms, mut differences) = ((monotonic_ms() + interval_ms).min(end_ms), Vec::new());
+        loop {
+            let continues = stop.sleep(due_ms.saturating_sub(monotonic_ms()).min(POLL_MS_MAX));
+            differences.extend(source.differences()?);
+            if !continues || monotonic_ms() >= due_ms {
+                break;
+            }
         }
-        let now = ask(&args.http.address, tls.as_ref(), token.as_ref())?;
-        let new = now.since(&before);
-        let took_ms = now.requests.uptime_ms.saturating_sub(before.requests.uptime_ms).max(1);
-        let at_ms = now.requests.uptime_ms.saturating_sub(began_ms + took_ms);
-        record::write(&mut log, &new.requests, at_ms, took_ms)?;
-        record::write_io(&mut log, &new.io, at_ms, took_ms)?;
-        show::interval(
-            &new,
-            took_ms,
-            args.json,
-            args.duration.is_none_or(|duration| duration > args.interval),
-        )?;
-        before = now;
+        let interval = Interval::explained(&differences, args.api.as_deref());
+        record::write(&mut log, &interval.requests, at_ms, interval.duration_ms)?;
+        record::write_io(&mut log, &interval.io, at_ms, interval.duration_ms)?;
+        show::interval(&interval, args.connect.json, repeats)?;
+        at_ms += interval.duration_ms;
     }
     drop(log);
     out.flush().map_err(hdr::failed)

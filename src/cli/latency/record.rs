@@ -51,7 +51,7 @@ pub fn write(log: &mut hdr::Log<'_>, report: &Report, at_ms: u64, took_ms: u64) 
     };
     for api in report.merged() {
         line(&api.api, &histogram_of(&api.total))?;
-        for (stage, counts) in &api.stages {
+        for (stage, counts) in api.stages.iter().filter(|(_, counts)| counts.count() > 0) {
             line(&format!("{}/{stage}", api.api), &histogram_of(counts))?;
         }
         for stage in Stage::all() {

@@ -5,33 +5,34 @@ use std::io::IsTerminal;
 use chrono::DateTime;
 use serde_json::{Map, Value, json};
 
+use super::interval::{Interval, MAIN_APIS, brokers_text};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, print_json, print_line, print_lines, print_raw};
+use ringlog_client::output::{CLEAR, Table, print_json, print_line, print_lines, print_raw};
 use ringlog_machine::base::latency::Stage;
+use ringlog_server::telemetry::history::Difference;
 use ringlog_server::telemetry::io::{ClassReport, LatencyReport, NO_CLASS};
-use ringlog_server::telemetry::report::{ApiReport, Counts, Report, SlowRequest, Stall};
+use ringlog_server::telemetry::report::{ApiReport, Counts, Stall};
 use ringlog_storage::background::Class;
 
-/// Clears a terminal, so that the next table takes the place of the one before.
-const CLEAR: &str = "\x1b[H\x1b[2J";
 /// Parts of the requests that are done within the times shown.
 const QUANTILES: [(f64, &str); 3] = [(0.5, "p50_us"), (0.99, "p99_us"), (0.999, "p999_us")];
 /// The part around which it is told what made requests slow.
 const SLOW: f64 = 0.99;
 
-/// Shows what happened within so many ms. On a terminal it takes the place of what was shown before where it `repeats`.
-pub fn interval(report: &LatencyReport, took_ms: u64, as_json: bool, repeats: bool) -> Result<(), Failure> {
-    let LatencyReport { requests: report, io, paused_ms, .. } = report;
-    let apis = report.merged();
+/// Shows one interval. If it `repeats`, it takes the place of the previous one on a terminal.
+pub fn interval(interval: &Interval, as_json: bool, repeats: bool) -> Result<(), Failure> {
+    let Interval { paused_ms, duration_ms, requests, io, cause } = interval;
+    let (apis, nodes) = (requests.merged(), paused_ms.keys().copied().collect::<Vec<_>>());
     let at_device = io.iter().filter(|row| row.was_at_device()).map(|row| row.class.clone());
     let background: Option<Vec<String>> = (!io.is_empty()).then(|| at_device.collect());
     if as_json {
-        let apis: Vec<Value> = apis.iter().map(|api| api_json(api, took_ms)).collect();
         return print_json(&json!({
-            "node_id": report.node_id,
-            "interval_ms": took_ms,
-            "paused_ms": paused_ms,
-            "apis": apis,
+            "node_id": nodes.first().filter(|_| nodes.len() == 1),
+            "node_ids": nodes,
+            "interval_ms": duration_ms,
+            "paused_ms": paused_ms.values().flatten().max(),
+            "cause": cause,
+            "apis": apis.iter().map(|api| api_json(api, *duration_ms)).collect::<Value>(),
             "background": background,
             "io": io.iter().map(class_json).collect::<Value>(),
         }));
@@ -39,30 +40,34 @@ pub fn interval(report: &LatencyReport, took_ms: u64, as_json: bool, repeats: bo
     if repeats && std::io::stdout().is_terminal() {
         print_raw(CLEAR)?;
     }
-    let seconds = took_ms as f64 / 1e3;
+    if let [Some(api), Some(text), Some(check)] = ["api", "text", "check"].map(|key| cause[key].as_str()) {
+        print_line(&format!("Likely cause of the p99 of {api}: {text} {check}"))?;
+    }
+    let (seconds, brokers) = (*duration_ms as f64 / 1e3, brokers_text(nodes.iter().copied()));
     if apis.is_empty() {
-        print_line(&format!("broker {}: no requests completed in {seconds:.1} s", report.node_id))?;
+        print_line(&format!("{brokers}: no requests completed in {seconds:.1} s"))?;
     } else {
-        print_line(&format!("broker {}, last {seconds:.1} s, latency in ms", report.node_id))?;
+        print_line(&format!("{brokers}, last {seconds:.1} s, latency in ms"))?;
         stages(&apis, seconds).print()?;
     }
     if let Some(background) = background {
         print_line(&format!("background I/O: {}", class_list(&background)))?;
         print_classes(io)?;
     }
-    if let Some(ms @ 1..) = paused_ms {
+    for (node, ms) in paused_ms.iter().filter_map(|(node, ms)| Some((node, ms.filter(|ms| *ms > 0)?))) {
+        let whose = if nodes.len() > 1 { format!(" of broker {node}") } else { String::new() };
         print_line(&format!(
-            "the process was paused for {ms} ms, which lengthens any stage: check the host before the disk"
+            "the process{whose} was paused for {ms} ms, which lengthens any stage: check the host before the disk"
         ))?;
     }
-    let held_up = report.stalls().map(|(_, stall)| stall.us).max();
+    let held_up = requests.stalls().map(|(_, stall)| stall.us).max();
     held_up.map_or(Ok(()), |us| {
-        let times = report.stalls().count();
+        let times = requests.stalls().count();
         print_line(&format!("shard stalls: {times}, longest {} ms; list them with --stalls", ms(us as f64)))
     })
 }
 
-/// A row for all of each API, and one for each of its stages.
+/// A row for each API. The main APIs, or a single one, also get a row for each stage.
 fn stages(apis: &[ApiReport], seconds: f64) -> Table {
     let mut table = Table::new(&["API", "STAGE", "P50", "P99", "P99.9", "MAX", "SHARE %", "AT P99"]);
     for api in apis {
@@ -70,20 +75,29 @@ fn stages(apis: &[ApiReport], seconds: f64) -> Table {
         let slow = api.breakdown_at(SLOW);
         let mut row = |first: String, name: &str, counts: &Counts, slow_us: Option<f64>| {
             let mut cells = vec![first, name.to_owned()];
-            cells.extend([0.5, 0.99, 0.999, 1.0].map(|part| ms(counts.quantile_us(part))));
-            let is_asked_for = name == Stage::Wait.name();
-            cells.push(if is_asked_for { "-".into() } else { percent(counts.sum, api.total.sum) });
+            cells.extend(
+                [0.5, 0.99, 0.999, 1.0]
+                    .map(|part| quantile_us(counts, requests, part).map_or("-".into(), ms)),
+            );
+            let is_apart = Stage::all().any(|stage| stage.name() == name && !stage.is_latency());
+            cells.push(if is_apart { "-".into() } else { percent(counts.sum, api.total.sum) });
             cells.push(slow_us.map_or("-".into(), ms));
             table.row(cells);
         };
         let name = format!("{} {:.0}/s", api.api, requests as f64 / seconds);
         row(name, "total", &api.total, Some(api.total.quantile_us(SLOW)));
-        for (stage, counts) in &api.stages {
+        let has_stages = apis.len() == 1 || MAIN_APIS.contains(&api.api.as_str());
+        for (stage, counts) in api.stages.iter().filter(|_| has_stages) {
             let slow_us = slow.iter().find(|(name, _)| name == stage).map(|(_, us)| *us);
-            row(String::new(), stage, &counts.clone().with_zeros(requests), slow_us);
+            row(String::new(), stage, counts, slow_us);
         }
     }
     table
+}
+
+/// A quantile over all `requests`, also those that skipped the stage. For one user or topic, a stage has only its sum.
+fn quantile_us(counts: &Counts, requests: u64, part: f64) -> Option<f64> {
+    (counts.count() > 0).then(|| counts.clone().with_zeros(requests).quantile_us(part))
 }
 
 fn class_list(classes: &[String]) -> String {
@@ -132,20 +146,21 @@ fn percent(part: u64, whole: u64) -> String {
     format!("{:.0}", part as f64 * 100.0 / whole.max(1) as f64)
 }
 
-fn counts_json(counts: &Counts) -> Map<String, Value> {
-    let quantiles = QUANTILES.map(|(part, name)| (name.to_owned(), json!(counts.quantile_us(part))));
-    let others = [("max_us", json!(counts.quantile_us(1.0))), ("sum_us", json!(counts.sum_us()))];
-    quantiles.into_iter().chain(others.map(|(name, value)| (name.to_owned(), value))).collect()
+fn counts_json(counts: &Counts, requests: u64) -> Map<String, Value> {
+    let quantiles = QUANTILES.into_iter().chain([(1.0, "max_us")]);
+    let quantiles =
+        quantiles.map(|(part, name)| (name.to_owned(), json!(quantile_us(counts, requests, part))));
+    quantiles.chain([("sum_us".to_owned(), json!(counts.sum_us()))]).collect()
 }
 
 fn api_json(api: &ApiReport, took_ms: u64) -> Value {
     let requests = api.total.count();
-    let mut document = counts_json(&api.total);
+    let mut document = counts_json(&api.total, requests);
     document.insert("api".into(), json!(api.api));
     document.insert("requests".into(), json!(requests));
     document.insert("requests_per_s".into(), json!(requests as f64 * 1e3 / took_ms as f64));
     let stages = api.stages.iter().map(|(stage, counts)| {
-        let mut document = counts_json(&counts.clone().with_zeros(requests));
+        let mut document = counts_json(counts, requests);
         document.insert("stage".into(), json!(stage));
         Value::Object(document)
     });
@@ -164,16 +179,16 @@ fn clock(at_ms: i64) -> String {
 }
 
 /// Shows the slowest requests of the last minutes, the slowest first.
-pub fn slowest(report: &LatencyReport, as_json: bool) -> Result<(), Failure> {
-    let requests = report.requests.executors.iter().flat_map(|executor| &executor.slowest);
-    let mut backgrounds = report.slowest_background.iter();
-    let mut all: Vec<(&SlowRequest, _)> = requests.map(|request| (request, backgrounds.next())).collect();
-    all.sort_by(|(a, _), (b, _)| b.total_us.total_cmp(&a.total_us));
+pub fn slowest(reports: &[LatencyReport], as_json: bool) -> Result<(), Failure> {
+    let mut all: Vec<_> =
+        reports.iter().flat_map(|report| report.slowest().map(|slow| (&report.requests, slow))).collect();
+    all.sort_by(|(_, (a, _)), (_, (b, _))| b.total_us.total_cmp(&a.total_us));
     if as_json {
-        let documents = all.iter().map(|(request, background)| {
+        let documents = all.iter().map(|(broker, (request, background))| {
             let mut document = json!(request);
+            document["node_id"] = json!(broker.node_id);
             document["background"] = json!(background);
-            document["stall"] = json!(report.requests.stall_during(request));
+            document["stall"] = json!(broker.stall_during(request));
             document
         });
         return print_json(&documents.collect::<Value>());
@@ -184,7 +199,9 @@ pub fn slowest(report: &LatencyReport, as_json: bool) -> Result<(), Failure> {
     let mut table = Table::new(&[
         "TIME (UTC)",
         "LATENCY (MS)",
+        "BROKER",
         "API",
+        "USER",
         "CLIENT",
         "PARTITION",
         "BYTES",
@@ -192,7 +209,7 @@ pub fn slowest(report: &LatencyReport, as_json: bool) -> Result<(), Failure> {
         "STALL (MS)",
         "STAGES (MS)",
     ]);
-    for (request, background) in all {
+    for (broker, (request, background)) in all {
         let mut stages: Vec<&(String, f64)> = request.stages_us.iter().collect();
         stages.sort_by(|a, b| b.1.total_cmp(&a.1));
         let named = |(stage, us): &(String, f64)| match request.last_replica {
@@ -203,20 +220,24 @@ pub fn slowest(report: &LatencyReport, as_json: bool) -> Result<(), Failure> {
         table.row(vec![
             clock(request.at_ms),
             ms(request.total_us),
+            broker.node_id.to_string(),
             request.api.clone(),
+            request.user.as_deref().unwrap_or("-").to_owned(),
             request.client.clone(),
             request.partition.as_deref().unwrap_or("-").to_owned(),
             request.bytes.to_string(),
             background.map_or("-".into(), |classes| class_list(classes)),
-            report.requests.stall_during(request).map_or("-".into(), |stall| causes(stall, 1)),
+            broker.stall_during(request).map_or("-".into(), |stall| causes(stall, 1)),
             stages.join(", "),
         ]);
     }
     table.print()?;
-    if !report.io.iter().all(ClassReport::is_empty) {
+    let totals = reports.iter().map(|report| Difference { round: 0, duration_ms: 0, report: report.clone() });
+    let io = Interval::sum(&totals.collect::<Vec<_>>()).io;
+    if !io.iter().all(ClassReport::is_empty) {
         print_lines("\nbackground I/O since the broker started")?;
     }
-    print_classes(&report.io)
+    print_classes(&io)
 }
 
 /// The longest `count` causes of a stall.
@@ -226,19 +247,22 @@ fn causes(stall: &Stall, count: usize) -> String {
 }
 
 /// Shows the stalls of the last minutes, the newest last.
-pub fn stalls(report: &Report, as_json: bool) -> Result<(), Failure> {
-    let mut all: Vec<(&str, &Stall)> = report.stalls().collect();
-    all.sort_by_key(|(_, stall)| stall.at_ms);
+pub fn stalls(reports: &[LatencyReport], as_json: bool) -> Result<(), Failure> {
+    let brokers = reports.iter().map(|report| &report.requests);
+    let mut all: Vec<_> = brokers.flat_map(|broker| broker.stalls().map(|it| (broker.node_id, it))).collect();
+    all.sort_by_key(|(_, (_, stall))| stall.at_ms);
     if as_json {
-        return print_json(&json!(
-            all.iter().map(|(name, stall)| json!({"executor": name, "stall": stall})).collect::<Vec<_>>()
-        ));
+        let documents = all
+            .iter()
+            .map(|(node, (name, stall))| json!({"node_id": node, "executor": name, "stall": stall}));
+        return print_json(&documents.collect::<Value>());
     }
     if all.is_empty() {
         return print_line("no stalls in the last ten minutes");
     }
     let mut table = Table::new(&[
         "TIME (UTC)",
+        "BROKER",
         "EXECUTOR",
         "DURATION (MS)",
         "ACTIVITY",
@@ -250,9 +274,10 @@ pub fn stalls(report: &Report, as_json: bool) -> Result<(), Failure> {
         "URING DONE",
         "CAUSES (MS)",
     ]);
-    for (name, stall) in all {
+    for (node, (name, stall)) in all {
         table.row(vec![
             clock(stall.at_ms),
+            node.to_string(),
             name.to_owned(),
             ms(stall.us as f64),
             stall.doing.clone(),

@@ -99,7 +99,7 @@ pub fn round(
     }
 }
 
-fn fetch(client: &mut Client, next: &Offsets) -> Result<BTreeMap<TopicPartition, Fetched>> {
+pub(super) fn fetch(client: &mut Client, next: &Offsets) -> Result<BTreeMap<TopicPartition, Fetched>> {
     let partitions: Vec<TopicPartition> = next.keys().cloned().collect();
     // Those without a leader keep nobody from reading the others.
     let (led, leaderless) = client.led(&partitions)?;

@@ -4,6 +4,7 @@ mod export;
 mod fetch;
 mod format;
 mod group;
+pub mod keys;
 mod printer;
 mod share;
 mod stdout;

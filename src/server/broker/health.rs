@@ -41,7 +41,7 @@ impl Source for Health {
         executors.push(self.node.control_plane.counters.times.report("control".to_owned(), slot_name));
         if !with_names {
             for request in executors.iter_mut().flat_map(|executor| &mut executor.slowest) {
-                (request.client, request.partition) = ("(hidden)".to_owned(), None);
+                (request.client, request.user, request.partition) = ("(hidden)".to_owned(), None, None);
             }
         }
         let requests = Report { node_id: self.node.node_id, uptime_ms: monotonic_ms(), executors };
@@ -50,6 +50,7 @@ impl Source for Health {
             io: io_metrics(&self.node).report(),
             slowest_background,
             paused_ms: Some(PAUSES.total_ms()),
+            budget_waits: self.node.counters.iter().map(|shard| shard.budget_waits.get()).sum(),
         };
         serde_json::to_string(&report).expect("plain numbers and texts become JSON")
     }

@@ -1,4 +1,4 @@
-//! Metrics that are gathered during a scrape: per topic, per consumer group and per error code.
+//! Metrics that are gathered during a scrape: per topic, per user, per consumer group and per error code.
 //!
 //! The HTTP thread requests a sample from every shard and combines them. A group's coordinator exports its lag. The high
 //! watermarks come from this broker's in-sync replicas, and for other partitions from their leaders. Every wait has a
@@ -10,12 +10,13 @@ use crate::remote::{Counters, store_error};
 use crate::shard::NodeState;
 use crate::shard::sample::{ShardSample, request_ranges};
 use crate::telemetry::archive::{self, StoreSample};
-use crate::telemetry::consumer_lag::{ConsumedTopic, ConsumerLags, OffsetRange, Ranges};
+use crate::telemetry::consumer_lag::{ConsumedTopic, ConsumerLags, OffsetRange, Ranges, name_label};
 use crate::telemetry::directories::{self, DirectorySample, Usage};
 use crate::telemetry::lag_age::LagAges;
 use crate::telemetry::probe::Probe;
 use crate::telemetry::topics::{TopicSeries, TopicUsage};
 use crate::telemetry::transactions::TransactionSeries;
+use crate::telemetry::usage::{Totals, encode_totals};
 use crate::telemetry::{compaction, errors, groups, scrub};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -111,8 +112,15 @@ impl Collector for Sampler {
         let images = samples.iter().map(|sample| &sample.image);
         let image = images.max_by_key(|image| image.offset()).cloned().unwrap_or_default();
 
-        topics.update(topic_usage(&samples, &image), self.cardinality_max);
+        let (of_topics, of_users) = {
+            let mut usage = recorder.usage();
+            (usage.topics(|id| image.topic(id).is_some()), usage.users())
+        };
+        topics.update(topic_usage(&samples, of_topics, &image), self.cardinality_max);
         topics.encode(&mut encoder)?;
+        let labels: Vec<_> = of_users.iter().map(|(user, totals)| (name_label(user), *totals)).collect();
+        let users: Vec<_> = labels.iter().map(|(label, totals)| (&**label, *totals)).collect();
+        encode_totals(&mut encoder, "user", &users, &[])?;
         let of_transactions: Vec<_> = samples.iter().map(|sample| &sample.transactions).collect();
         transactions.encode(&mut encoder, &of_transactions, began_ms)?;
         groups::encode(&mut encoder, &samples.iter().map(|sample| &sample.groups).collect::<Vec<_>>())?;
@@ -182,8 +190,13 @@ fn directory_samples(node: &NodeState, image: &Image) -> Vec<DirectorySample> {
 }
 
 /// The usage of each topic that still exists, summed over the shards.
-fn topic_usage(samples: &[&ShardSample], image: &Image) -> Vec<(Uuid, Arc<str>, TopicUsage)> {
+fn topic_usage(
+    samples: &[&ShardSample],
+    clients: HashMap<Uuid, Totals>,
+    image: &Image,
+) -> Vec<(Uuid, Arc<str>, TopicUsage)> {
     let mut sums: HashMap<Uuid, TopicUsage> = HashMap::new();
+    clients.into_iter().for_each(|(id, totals)| sums.entry(id).or_default().clients = totals);
     for (id, usage) in samples.iter().flat_map(|sample| &sample.topics) {
         sums.entry(*id).or_default().add(usage);
     }

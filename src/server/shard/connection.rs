@@ -20,6 +20,7 @@ use crate::shard::access::ConnectionAccess;
 use crate::shard::memory::Held;
 use crate::shard::quotas::ConnectionQuota;
 use crate::shard::timing::{Timing, Traced};
+use crate::shard::usage::Account;
 use crate::transport::{IoError, Transport};
 use bytes::Bytes;
 use ringlog_api::context::{RequestContext, Session};
@@ -115,6 +116,7 @@ pub struct Conn {
     session_ends_ms: Cell<u64>,
     pub(super) access: ConnectionAccess,
     pub(super) quota: ConnectionQuota,
+    pub(super) account: Account,
     /// The order of requests and responses, and the limits on both.
     pub machine: RefCell<Connection<Answer>>,
     /// The client id of the latest request.
@@ -169,6 +171,7 @@ impl Conn {
             session_ends_ms: Cell::new(u64::MAX),
             access: ConnectionAccess::default(),
             quota: ConnectionQuota::default(),
+            account: Account::default(),
             machine: RefCell::new(Connection::new(monotonic_ms(), limits)),
             client_id: RefCell::new("".into()),
             arrivals: RefCell::new(Arrivals::new(monotonic_ns())),
@@ -254,7 +257,8 @@ impl Conn {
 
     /// Starts the trace of the next request, whose frame has `bytes` with its length prefix.
     pub(super) fn trace_next(&self, bytes: usize) -> Trace {
-        let mut trace = Trace::from_socket(self.arrivals.borrow_mut().take(bytes), self.first_byte_ns.get());
+        let arrived_ns = self.arrivals.borrow_mut().take(bytes);
+        let mut trace = Trace::from_socket(arrived_ns, self.quota.unmuted_ns.get(), self.first_byte_ns.get());
         trace.mark(Stage::Receive, self.last_byte_ns.get());
         trace
     }
@@ -263,6 +267,7 @@ impl Conn {
     pub fn note_client(&self, client_id: &str) {
         if **self.client_id.borrow() != *client_id {
             *self.client_id.borrow_mut() = client_id.into();
+            self.account.on_new_client_id();
         }
     }
 
@@ -282,11 +287,11 @@ impl Conn {
         alarms.push(Rc::downgrade(signal));
     }
 
-    /// Waits until all earlier responses are sent, or the connection is closed.
-    pub async fn turn(&self, id: RequestId) {
+    /// Waits until all earlier responses are sent, or the connection is closed. Returns whether it had to wait.
+    pub async fn turn(&self, id: RequestId) -> bool {
         let is_turn = |conn: &Conn| conn.is_closed() || conn.machine.borrow().next() == Some(id);
         if is_turn(self) {
-            return;
+            return false;
         }
         let signal = Rc::new(Signal::default());
         {
@@ -296,6 +301,7 @@ impl Conn {
         }
         signal.wait().await;
         assert!(is_turn(self), "woken only in its turn");
+        true
     }
 
     /// Wakes the request whose response is next, if it waits in [`turn`](Self::turn).

@@ -17,7 +17,7 @@ use super::connection::{Conn, Response, Waiting, login};
 use super::handlers::{self, Call};
 use super::memory::Held;
 use super::timing::Traced;
-use super::{Shard, fetch, produce, quotas};
+use super::{Shard, fetch, produce, quotas, usage};
 use crate::logging;
 use crate::runtime::perturb::{Rule, Step, pause, undone};
 use crate::runtime::task;
@@ -36,6 +36,7 @@ use ringlog_wire::{Cause, GuardError};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt::Display;
+use std::pin::pin;
 use std::rc::Rc;
 
 /// A request frame, without its length prefix, whose header names a served API.
@@ -132,6 +133,7 @@ fn order(shard: &Rc<Shard>, conn: &Rc<Conn>, frame: &Frame<'_>, reservation: Res
         return shard.memory.release(reservation);
     }
     conn.note_client(frame.head.client_id.unwrap_or_default());
+    conn.account.on_request(frame.api as u8);
     quotas::on_request(shard, conn, frame.api, frame.bytes.len());
     let response = match &frame.produce {
         Some(produce) if produce.acks == 0 => machine::Response::Never,
@@ -162,7 +164,7 @@ fn start(
 ) {
     trace.mark(Stage::Queue, shard.timing.now_ns());
     let bytes = u32::try_from(frame.bytes.len()).unwrap_or(u32::MAX);
-    let traced = Traced { slot: frame.api as u8, trace, bytes, last_replica: 0, partition: None };
+    let traced = Traced::new(frame.api as u8, trace, bytes);
     // Requests that are not exclusive start in order, and no later request undoes what they read.
     if !is_exclusive(frame.api) {
         settle(shard, conn, id);
@@ -221,6 +223,8 @@ fn start_handler(
         client_id: frame::client_id(frame.bytes).map(Cow::into_owned),
         client_address: context.client_address,
         written: Default::default(),
+        topic: Default::default(),
+        has_error: Default::default(),
         fetched: Default::default(),
         encoded: Default::default(),
     };
@@ -235,19 +239,23 @@ fn start_handler(
             pause(Step::Answer).await;
         }
         // A share session's requests run one at a time. As for Fetch, no records are read behind an unsent response.
-        if matches!(api, ApiId::ShareFetch | ApiId::ShareAcknowledge | ApiId::Export | ApiId::SearchRecords)
-            && let Some(conn) = call.conn.upgrade()
-        {
-            conn.turn(id).await;
-        }
+        let takes_turns =
+            matches!(api, ApiId::ShareFetch | ApiId::ShareAcknowledge | ApiId::Export | ApiId::SearchRecords);
+        let has_waited = match call.conn.upgrade().filter(|_| takes_turns) {
+            Some(conn) => conn.turn(id).await,
+            None => false,
+        };
         // A long poll drops its request before it waits.
         let memory = memory.filter(|_| api != ApiId::ShareFetch);
-        let (shard, response) = (&call.shard, handlers::serve(&call, body).await);
+        let shard = &call.shard;
+        let response =
+            usage::time_steps(shard, &call.conn, has_waited, pin!(handlers::serve(&call, body))).await;
         drop(memory);
         if let Some(conn) = call.conn.upgrade() {
             if is_exclusive(api) {
                 settle(shard, &conn, id);
             }
+            (traced.topic, traced.has_error) = (call.topic.get(), call.has_error.get());
             let written = call.written.get();
             traced.mark(stage, written.taken_ns);
             traced.part_done(&written);
@@ -289,7 +297,9 @@ fn settle(shard: &Rc<Shard>, conn: &Rc<Conn>, id: RequestId) {
     loop {
         let next = conn.starting.borrow_mut().as_mut().and_then(VecDeque::pop_front);
         let Some(id) = next else { break };
+        let began_ns = shard.timing.read_clock();
         start_waiting(shard, conn, id);
+        usage::on_shard_time(shard, conn, shard.timing.read_clock() - began_ns);
     }
     *conn.starting.borrow_mut() = None;
 }

@@ -16,9 +16,10 @@ pub(super) use subscriber::notify;
 use super::connection::Conn;
 use super::memory::Held;
 use super::timing::{self, Traced};
-use super::{ById, Shard};
+use super::{ById, Shard, usage};
 use crate::runtime::task;
 use ringlog_api::context::RequestContext;
+use ringlog_api::table::ApiId;
 use ringlog_machine::base::connection::RequestId;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::base::latency::Stage;
@@ -36,6 +37,7 @@ use ringlog_storage::background::Debt;
 use ringlog_storage::random::SplitMix;
 use ringlog_wire::TopicRef;
 use std::cell::{Cell, RefCell};
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use steps::{FilesRead, Outcome, Partitions};
@@ -159,6 +161,8 @@ struct Fetch {
     consumer: Consumer,
     /// Whether partitions keep their position, in the client's requests or in the session, until they return something.
     keeps_order: bool,
+    /// Whether the consumer names another rack than this broker's.
+    crosses_racks: bool,
     subscriber: RefCell<Subscriber>,
     /// `None` once the response is complete, and for an export, whose handler responds.
     pending: Cell<Option<(RequestId, Traced)>>,
@@ -199,6 +203,8 @@ pub(super) fn start(
             takes_pipes: !conn.is_tls(),
         },
         keeps_order: request.session_epoch >= INITIAL_EPOCH,
+        crosses_racks: has_rack
+            && shard.shared.identity.rack.as_deref().is_some_and(|rack| rack != request.rack_id),
         subscriber: RefCell::default(),
         pending: Cell::new(Some((id, traced))),
     };
@@ -210,9 +216,11 @@ pub(super) fn start(
     task::spawn(async move {
         // A client may pipeline fetches and read no response. Records read for a later one would hold memory that others
         // need, behind the client's own long poll or an unread response.
-        fetch.conn.turn(id).await;
+        let has_waited = fetch.conn.turn(id).await;
         drop(memory);
-        fetch.run(session).await.unwrap_or_else(|error| fetch.fail(error));
+        let conn = Rc::downgrade(&fetch.conn);
+        let result = usage::time_steps(&fetch.shard, &conn, has_waited, pin!(fetch.run(session))).await;
+        result.unwrap_or_else(|error| fetch.fail(error));
         fetch.shard.pulse().beat();
     });
 }
@@ -252,17 +260,23 @@ pub(super) fn response_bytes_max(config: &BrokerConfig) -> usize {
 }
 
 impl Fetch {
-    /// Attributes the time since the last mark to a stage.
-    fn mark(&self, stage: Stage) {
+    /// Changes the trace, unless the response is complete.
+    fn trace(&self, change: impl FnOnce(&mut Traced)) {
         if let Some((id, mut traced)) = self.pending.take() {
-            traced.mark(stage, self.shard.timing.read_clock());
+            change(&mut traced);
             self.pending.set(Some((id, traced)));
         }
+    }
+
+    /// Attributes the time since the last mark to a stage.
+    fn mark(&self, stage: Stage) {
+        self.trace(|traced| traced.mark(stage, self.shard.timing.read_clock()));
     }
 
     /// Responds with an error for the whole request.
     fn fail(&self, error: ErrorCode) {
         self.shard.requests.errors.count(guard::FETCH, error);
+        self.trace(|traced| traced.has_error = true);
         self.answer_error(error);
     }
 
@@ -321,26 +335,27 @@ impl Fetch {
             shard.requests.fetches.subscribers.borrow_mut().insert(self.conn.id, subscriber);
         }
         reads.iter().for_each(|read| shard.requests.errors.count(guard::FETCH, read.error));
-        self.count_bytes(&parts, &reads);
-        self.mark(Stage::Read);
-        if let Some(((topic, partition), _)) =
-            topics.iter().zip(&finish.include).find(|(_, included)| **included)
-        {
-            let (id, mut traced) = self.pending.take().expect("there is no response yet");
-            timing::name_if_slow(shard, &mut traced, &topic.as_ref(), *partition);
-            self.pending.set(Some((id, traced)));
-        }
+        let counted = self.count_records(ApiId::Fetch, &parts, &reads);
+        let first = topics.iter().zip(&finish.include).find(|(_, included)| **included);
+        self.trace(|traced| {
+            traced.mark(Stage::Read, shard.timing.read_clock());
+            (traced.topic, traced.has_error) = (counted, reads.iter().any(|read| read.error.is_error()));
+            if let Some(((topic, partition), _)) = first {
+                timing::name_if_slow(shard, traced, &topic.as_ref(), *partition);
+            }
+        });
         self.answer(finish.session_id, topics, reads, held, &finish.include, &shard.image());
         Ok(())
     }
 
-    fn count_bytes(&self, parts: &[PartitionFetch], reads: &[PartitionRead]) {
-        for part in parts.iter().filter(|part| reads[part.index].bytes > 0) {
-            let bytes = reads[part.index].bytes as u64;
-            self.shard.counters().fetch_bytes.add(bytes);
-            if let Some(topic) = self.shard.replicas().table().topic(part.key.topic) {
-                topic.traffic.fetched_bytes.update(|total| total + bytes);
-            }
-        }
+    /// Returns the topic that the request is counted for, which is nil if it has no records.
+    fn count_records(&self, api: ApiId, parts: &[PartitionFetch], reads: &[PartitionRead]) -> Uuid {
+        let mut with_records = parts.iter().filter(|part| reads[part.index].bytes > 0);
+        let count = with_records.clone().fold(0, |count, part| {
+            let records = &reads[part.index].records;
+            usage::on_fetched(&self.shard, &self.conn, (api as u8, part.key), records, self.crosses_racks);
+            count + 1
+        });
+        with_records.nth(self.conn.account.turn(count)).map_or(Uuid::nil(), |part| part.key.topic)
     }
 }

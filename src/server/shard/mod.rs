@@ -30,6 +30,7 @@
 //! | `memory`, `backlog_cache`, `disk_share` | the memory budget; resizes the backlog cache; the shard's share of the free disk space |
 //! | `timers`, `housekeeping` | timeouts; ticks, idle connections and shutdown |
 //! | `timing`, `thread_usage`, `sample`, `state_changes` | latencies and stalls; `/metrics`; the state-change log |
+//! | `usage` | counts what each client and topic costs |
 //! | `health` | whether the broker is live, ready, synced and stable |
 
 mod access;
@@ -77,6 +78,7 @@ mod timers;
 mod timing;
 mod transactions;
 pub(crate) mod upload_reads;
+pub(crate) mod usage;
 pub mod watch;
 
 pub(crate) use clients::accept;
@@ -94,6 +96,7 @@ use crate::runtime::watchdog::Pulse;
 use crate::security::Security;
 use crate::telemetry::counters::ShardCounters;
 use crate::telemetry::errors::ErrorCounts;
+use crate::telemetry::usage::Ledger;
 use crate::transport::Detached;
 use clients::Clients;
 use effects::Driver;
@@ -165,8 +168,11 @@ struct Requests {
     producer_ids: handlers::ProducerIds,
     recently_fenced: RefCell<RecentlyFenced>,
     errors: ErrorCounts,
+    usage: RefCell<Ledger>,
     /// Large Metadata responses are built one at a time, which leaves the other worker threads to producers.
     metadata_worker: Semaphore,
+    /// The same for the usage reports of tenants.
+    usage_worker: Semaphore,
     access: access::ShardAccess,
     quotas: quotas::ShardQuotas,
 }
@@ -222,7 +228,9 @@ impl Shard {
             producer_ids: handlers::ProducerIds::default(),
             recently_fenced: RefCell::new(RecentlyFenced::new(monotonic_ms(), wall_ms(), session_ms, image)),
             errors: ErrorCounts::default(),
+            usage: RefCell::default(),
             metadata_worker: Semaphore::new(1),
+            usage_worker: Semaphore::new(1),
             access: access::ShardAccess::default(),
             quotas: quotas::ShardQuotas::default(),
         };

@@ -7,6 +7,7 @@ pub(super) mod forward;
 use super::access::{self, TopicGate};
 use super::connection::{Conn, Response};
 use super::timing::{self, AppendTimes, Traced};
+use super::usage::{self, SentBatch};
 use super::{Shard, quotas, transactions};
 use crate::logging;
 use crate::runtime::perturb::{Rule, Step, pause, undone};
@@ -29,10 +30,10 @@ use ringlog_net::guard;
 use ringlog_net::produce::{PartitionResult, ProduceRequest, ProduceResponseWriter};
 use ringlog_storage::{PartitionKey, prefetch};
 use ringlog_wire::TopicRef;
+use smallvec::SmallVec;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use uuid::Uuid;
 
 /// The state of this many partitions fits into the first-level cache, beside their batches.
@@ -78,9 +79,10 @@ pub struct Produce {
     acks: i16,
     transaction: Option<InTransaction>,
     /// Each topic, with its number of partitions.
-    topics: RefCell<Vec<(Label, usize)>>,
+    topics: RefCell<SmallVec<[(Label, usize); 1]>>,
     /// In the order of the request. A partition without a result has a placeholder.
     results: RefCell<Vec<PartitionResult>>,
+    batches: RefCell<SmallVec<[SentBatch; 1]>>,
     /// The partitions without a result that were not forwarded.
     missing: Cell<usize>,
     /// When the last of them had been copied into its log. The machine knows only when the copy began.
@@ -110,14 +112,14 @@ impl ProducePart {
     fn appended_ns(&self) -> u64 {
         match self {
             ProducePart::Local(produce, _) => produce.appended_ns.get(),
-            ProducePart::Remote(shared, index) => shared.appended_ns(*index).load(Ordering::Relaxed),
+            ProducePart::Remote(shared, index) => shared.appended_ns(*index),
         }
     }
 
-    fn set_appended_ns(&self, now_ns: u64) {
+    fn set_appended(&self, began_ns: u64, now_ns: u64) {
         match self {
             ProducePart::Local(produce, _) => produce.appended_ns.set(now_ns),
-            ProducePart::Remote(shared, index) => shared.appended_ns(*index).store(now_ns, Ordering::Relaxed),
+            ProducePart::Remote(shared, index) => shared.set_appended(*index, began_ns, now_ns),
         }
     }
 }
@@ -154,8 +156,9 @@ pub(super) fn start(
         correlation_id: context.correlation_id,
         acks: request.acks,
         transaction: request.transactional_id.map(|id| InTransaction { id: id.into(), adds }),
-        topics: RefCell::new(Vec::with_capacity(request.topics().len())),
+        topics: RefCell::new(SmallVec::with_capacity(request.topics().len())),
         results: RefCell::new(Vec::with_capacity(partitions)),
+        batches: RefCell::new(SmallVec::with_capacity(partitions)),
         // One more until all have begun, so that a request without partitions gets a response too.
         missing: Cell::new(partitions + 1),
         appended_ns: Cell::new(0),
@@ -171,11 +174,21 @@ pub(super) fn start(
     let mut now = shard.timing.time();
     let gate = (!access::is_off(shard)).then(|| TopicGate { shard, conn, context });
     let gate = gate.map(|gate| (gate.check_transaction(request), gate));
-    for topic in request.topics() {
+    let counted = conn.account.turn(request.topics().len());
+    for (topic_index, topic) in request.topics().enumerate() {
         let view = shard.topic(&topic.topic);
         let authorized = gate.as_ref().map_or(Ok(()), |(transaction, gate)| {
             transaction.and_then(|()| gate.check(&topic.topic, view.as_deref()))
         });
+        if topic_index == counted
+            && let Some(traced) = &mut *produce.traced.borrow_mut()
+        {
+            // A client must not learn from its own usage that a denied topic exists.
+            conn.account.set_topic(
+                traced,
+                view.as_ref().filter(|_| authorized.is_ok()).map_or(Uuid::nil(), |it| it.id),
+            );
+        }
         produce.topics.borrow_mut().push((Label::new(&topic.topic, view.as_deref()), topic.partitions.len()));
         let mut upcoming =
             view.as_deref().filter(|_| shard.store().wants_prefetch()).map(|view| (view, topic.partitions));
@@ -191,6 +204,9 @@ pub(super) fn start(
             let routed = check(request, authorized).and_then(|()| {
                 route(shard, now, (&topic.topic, view.as_deref()), partition.index, partition.records)
             });
+            if let (Ok((.., bytes)), Some(view)) = (&routed, &view) {
+                produce.batches.borrow_mut().extend(SentBatch::new(index, (view, partition.index), bytes));
+            }
             match routed {
                 Err(error) => complete(shard, part(), Err(error)),
                 Ok((owner, key, bytes)) if owner != shard.id => {
@@ -287,8 +303,8 @@ fn append(
             shard.input().replicas.append_in_transaction(*now, (key, named), records, token, options)
         }
     }
-    now.monotonic_ns = shard.timing.handled(records.bytes.len());
-    part.set_appended_ns(now.monotonic_ns);
+    let began_ns = std::mem::replace(&mut now.monotonic_ns, shard.timing.handled(records.bytes.len()));
+    part.set_appended(began_ns, now.monotonic_ns);
 }
 
 /// A deliberate bug for the ordering tests: later appends overtake this one.
@@ -396,6 +412,8 @@ impl Produce {
             error = error.or(Some(ErrorCode(result.error_code)).filter(|code| code.is_error()));
         }
         let Some(conn) = self.conn.upgrade() else { return };
+        traced.has_error = error.is_some();
+        self.count_usage(shard, &conn);
         if error == Some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
             && shard.shared.control_plane.links.isolation().may_be_deposed()
         {
@@ -411,6 +429,7 @@ impl Produce {
             return conn.complete(self.id, Response::Bytes(response), traced);
         }
         shard.timing.note_answered(&conn, &traced, &mut shard.counters().times.tally());
+        usage::on_answered(shard, &conn, &traced);
         match error.filter(|_| !undone(Rule::SilentFailureCloses)) {
             None => conn.complete_silent(self.id),
             Some(_) if conn.is_closed() => {}
@@ -419,6 +438,15 @@ impl Produce {
                 logging::info!(client = %conn.peer, reason, %error, "closing client connection");
                 conn.close(CloseReason::SilentRequestFailed);
             }
+        }
+    }
+
+    fn count_usage(&self, shard: &Shard, conn: &Conn) {
+        let (batches, results) = (self.batches.borrow(), self.results.borrow());
+        let accepted = batches.iter().filter(|batch| !ErrorCode(results[batch.index].error_code).is_error());
+        usage::on_accepted(shard, conn, accepted, self.acks);
+        if let Some(ns @ 1..) = self.shared.get().map(|shared| shared.busy_ns()) {
+            usage::on_shard_time(shard, conn, ns);
         }
     }
 

@@ -3,9 +3,9 @@
 //! Every hook first checks one flag, which is false while the cluster has no quotas. `machine::security::throttle` has the
 //! arithmetic.
 
-use super::Shard;
 use super::connection::Conn;
 use super::handlers::Call;
+use super::{Shard, usage};
 use crate::runtime::signal::Signal;
 use crate::runtime::task;
 use crate::security::quotas::Meter;
@@ -41,6 +41,8 @@ pub(super) struct ConnectionQuota {
     throttle: Cell<Throttle>,
     /// Whether a task waits for the end of the throttle.
     is_muted: Cell<bool>,
+    /// When the last throttle ended.
+    pub unmuted_ns: Cell<u64>,
 }
 
 #[derive(Default)]
@@ -310,6 +312,7 @@ fn throttle(shard: &Rc<Shard>, conn: &Rc<Conn>, key: QuotaKey, debt_ns: u64) {
     }
     let added_ms = conn.quota.update(|throttle| throttle.extend(shard.timing.now_ns(), debt_ns));
     shard.security().metrics.throttle_ms[key as usize].inc_by(added_ms);
+    usage::on_throttle(shard, conn, added_ms);
     if conn.quota.is_muted.replace(true) {
         return;
     }
@@ -325,6 +328,7 @@ fn throttle(shard: &Rc<Shard>, conn: &Rc<Conn>, key: QuotaKey, debt_ns: u64) {
             signal.wait().await;
         }
         conn.quota.is_muted.set(false);
+        conn.quota.unmuted_ns.set(shard.timing.now_ns());
         drop(muted);
     });
 }

@@ -14,7 +14,7 @@ use super::connection::{Conn, Response};
 use super::handlers::Call;
 use super::host::{RequestToken, ShardHost};
 use super::memory::Held;
-use super::{Shard, quotas};
+use super::{Shard, quotas, usage};
 use crate::runtime::join::all;
 use futures_lite::future::zip;
 use kafka_protocol::messages::{
@@ -89,12 +89,9 @@ async fn try_fetch(call: &Call, request: ShareFetchRequest) -> Result<ShareFetch
     let acks = client.acknowledge(&session.member, plan.acks, plan.epoch);
     let (acks, (deliveries, held)) = zip(acks, acquire::run(&client, &session, limits)).await;
 
-    for delivery in &deliveries {
-        let bytes = delivery.bytes() as u64;
-        shard.counters().fetch_bytes.add(bytes);
-        if let Some(topic) = shard.replicas().table().topic(delivery.key.topic) {
-            topic.traffic.fetched_bytes.update(|total| total + bytes);
-        }
+    for delivery in deliveries.iter().filter(|delivery| !delivery.records.is_empty()) {
+        usage::on_fetched(shard, &client.conn, (call.api as u8, delivery.key), &delivery.records, false);
+        call.topic.set(delivery.key.topic);
     }
     quotas::charge_fetch(shard, &client.conn, deliveries.iter().map(Delivery::bytes).sum());
     let partitions = Partitions::new(&session.entered, acks, deliveries);

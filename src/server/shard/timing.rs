@@ -26,6 +26,7 @@ use ringlog_wire::TopicRef;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::Arc;
+use uuid::Uuid;
 
 /// The clock is read again after this many bytes of requests or responses.
 const READ_CLOCK_AFTER_BYTES: usize = 16 << 10;
@@ -118,6 +119,10 @@ pub struct Traced {
     pub last_replica: i32,
     /// Its first partition, if the request is slow.
     pub partition: Option<Box<str>>,
+    /// The topic that it is counted for, or nil.
+    pub topic: Uuid,
+    /// Whether its response has an error.
+    pub has_error: bool,
 }
 
 /// The times of a producer's append.
@@ -129,6 +134,10 @@ pub(super) struct AppendTimes {
 }
 
 impl Traced {
+    pub(super) fn new(slot: u8, trace: Trace, bytes: u32) -> Traced {
+        Traced { slot, trace, bytes, last_replica: 0, partition: None, topic: Uuid::nil(), has_error: false }
+    }
+
     pub(super) fn append_done(&mut self, times: &AppendTimes) {
         if times.has_turns {
             self.trace.mark_done_in_turn(&times.done);
@@ -305,12 +314,13 @@ impl Timing {
 
     #[cold]
     fn keep_slow(&self, conn: &Conn, traced: &Traced) {
-        let Traced { slot, trace, bytes, last_replica, ref partition } = *traced;
+        let Traced { slot, trace, bytes, last_replica, ref partition, .. } = *traced;
         let stages = Stage::all().filter(|stage| trace.spent(*stage) > 0);
         let slow = SlowRequest {
             at_ms: wall_ms(),
             api: slot_name(slot.into()).to_owned(),
             client: format!("{:.CLIENT_ID_KEPT$} {}", conn.client_id.borrow(), conn.peer),
+            user: Some(conn.session.principal().name.to_string()),
             partition: partition.as_deref().map(String::from),
             bytes,
             last_replica: Some(last_replica).filter(|node| *node > 0),

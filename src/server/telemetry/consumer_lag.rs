@@ -5,7 +5,7 @@
 //! partitions that it has started to read.
 
 use super::lag_age::LagAges;
-use super::topics::OTHER;
+use super::usage::OTHER;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use ringlog_storage::PartitionKey;
@@ -129,7 +129,7 @@ impl<'a> ConsumerLags<'a> {
                 topic.lag(&commits.offsets)
             };
             let Some(records) = lag else { continue };
-            let total = lags.entry((group_label(&commits.group), &*topic.name)).or_default();
+            let total = lags.entry((name_label(&commits.group), &*topic.name)).or_default();
             *total = total.merge(Lag { records, age_ms: ages.age_ms(commits) });
         }
         let mut series: Vec<_> = lags.into_iter().map(|((group, topic), lag)| (group, topic, lag)).collect();
@@ -170,9 +170,9 @@ impl<'a> ConsumerLags<'a> {
     }
 }
 
-/// A group id as a label value. The encoder escapes quotes, backslashes and newlines, but the format has no escape for other
+/// A group id or a user as a label value. The encoder escapes quotes, backslashes and newlines, but the format has no escape for other
 /// control characters. Those are replaced, a long id is truncated, and a checksum keeps such labels distinct.
-fn group_label(id: &str) -> Cow<'_, str> {
+pub(crate) fn name_label(id: &str) -> Cow<'_, str> {
     let has_no_escape = |c: char| c.is_control() && c != '\n';
     if id.len() <= GROUP_LABEL_BYTES_MAX && !id.contains(has_no_escape) {
         return Cow::Borrowed(id);
@@ -229,11 +229,11 @@ mod tests {
 
     #[test]
     fn group_labels_are_short_printable_and_distinct() {
-        assert_eq!(group_label("a \"b\"\n\\ü"), "a \"b\"\n\\ü");
-        assert!(group_label("a\x1b[2J\r\0").starts_with("a?[2J??#"));
-        assert_ne!(group_label("a\r"), group_label("a\t"));
+        assert_eq!(name_label("a \"b\"\n\\ü"), "a \"b\"\n\\ü");
+        assert!(name_label("a\x1b[2J\r\0").starts_with("a?[2J??#"));
+        assert_ne!(name_label("a\r"), name_label("a\t"));
         let long = "ü".repeat(10_000);
-        assert!(group_label(&long).len() <= GROUP_LABEL_BYTES_MAX + 9);
-        assert_ne!(group_label(&long), group_label(&format!("{long}x")));
+        assert!(name_label(&long).len() <= GROUP_LABEL_BYTES_MAX + 9);
+        assert_ne!(name_label(&long), name_label(&format!("{long}x")));
     }
 }

@@ -7,6 +7,7 @@ use super::requests::RequestTimes;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 macro_rules! shard_counters {
     ($($name:ident: $kind:ident = $help:literal,)*) => {
@@ -19,6 +20,8 @@ macro_rules! shard_counters {
             pub replica_lags: ReplicaLags,
             /// Where the time of requests goes.
             pub times: RequestTimes,
+            /// Whether the shard has a ledger to hand over.
+            pub has_usage: AtomicBool,
         }
 
 

@@ -24,9 +24,9 @@ fn preference(accept: &str, media_type: &str, group: &str) -> (f32, usize) {
     matches.max_by(|a, b| a.1.cmp(&b.1).then(a.0.total_cmp(&b.0))).unwrap_or((0.0, 0))
 }
 
-/// The text without the series that name a topic or a group. The encoder escapes line ends in label values.
+/// The text without the series that name a topic, a group or a user. The encoder escapes line ends in label values.
 pub(super) fn without_names(text: &str) -> String {
-    let has_name = |line: &str| ["topic=\"", "group=\""].iter().any(|label| line.contains(label));
+    let has_name = |line: &str| ["topic=\"", "group=\"", "user=\""].iter().any(|label| line.contains(label));
     text.split_inclusive('\n').filter(|line| !has_name(line)).collect()
 }
 

@@ -2,13 +2,14 @@
 
 use super::counters::ShardCounters;
 use super::metrics::Counter;
-use super::report::Report;
+use super::report::{Report, SlowRequest};
 use crate::device::Device;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use ringlog_storage::background::{Class, ClassSet};
 use serde::{Deserialize, Serialize};
+use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -58,6 +59,15 @@ impl ClassReport {
         }
     }
 
+    /// Adds the totals, and keeps the higher debt.
+    pub fn add(&mut self, other: &ClassReport) {
+        self.bytes += other.bytes;
+        self.busy_ns += other.busy_ns;
+        self.wait_ns += other.wait_ns;
+        self.slow_requests += other.slow_requests;
+        self.debt = self.debt.max(other.debt);
+    }
+
     pub fn was_at_device(&self) -> bool {
         self.bytes > 0 || self.busy_ns > 0
     }
@@ -81,20 +91,36 @@ pub struct LatencyReport {
     pub slowest_background: Vec<Vec<String>>,
     /// The time in which the whole process did not run. Older brokers omit it.
     pub paused_ms: Option<u64>,
+    /// The times that a connection has waited for memory.
+    #[serde(default)]
+    pub budget_waits: u64,
 }
 
 impl LatencyReport {
     /// The difference to an earlier report, or everything if the broker has restarted.
     pub fn since(&self, before: &LatencyReport) -> LatencyReport {
-        let (mut io, mut paused_ms) = (self.io.clone(), self.paused_ms);
-        if self.requests.uptime_ms >= before.requests.uptime_ms {
-            paused_ms = paused_ms.map(|ms| ms.saturating_sub(before.paused_ms.unwrap_or(0)));
-            for (new, old) in io.iter_mut().zip(&before.io) {
-                *new = new.since(old);
-            }
+        let mut new = LatencyReport { requests: self.requests.since(&before.requests), ..self.clone() };
+        if self.requests.uptime_ms < before.requests.uptime_ms {
+            return new;
         }
-        let requests = self.requests.since(&before.requests);
-        LatencyReport { requests, io, slowest_background: self.slowest_background.clone(), paused_ms }
+        new.paused_ms = new.paused_ms.map(|ms| ms.saturating_sub(before.paused_ms.unwrap_or(0)));
+        new.budget_waits = new.budget_waits.saturating_sub(before.budget_waits);
+        new.io.iter_mut().zip(&before.io).for_each(|(new, old)| *new = new.since(old));
+        let old: HashSet<_> = before.slowest().map(|(it, _)| (it.at_ms, it.total_us.to_bits())).collect();
+        new.retain_slowest(|request| !old.contains(&(request.at_ms, request.total_us.to_bits())));
+        new
+    }
+
+    pub fn retain_slowest(&mut self, keeps: impl Fn(&SlowRequest) -> bool) {
+        self.slowest_background =
+            self.slowest().filter(|(it, _)| keeps(it)).filter_map(|(_, classes)| classes.cloned()).collect();
+        self.requests.executors.iter_mut().for_each(|executor| executor.slowest.retain(&keeps));
+    }
+
+    /// The slowest requests, each with the classes that were at the device meanwhile.
+    pub fn slowest(&self) -> impl Iterator<Item = (&SlowRequest, Option<&Vec<String>>)> {
+        let requests = self.requests.executors.iter().flat_map(|executor| &executor.slowest);
+        requests.enumerate().map(|(index, request)| (request, self.slowest_background.get(index)))
     }
 }
 
@@ -178,7 +204,7 @@ mod tests {
             slow_requests: 4 * total,
         };
         let requests = Report { uptime_ms, ..Report::default() };
-        LatencyReport { requests, io: vec![flush], slowest_background: Vec::new(), paused_ms: Some(total) }
+        LatencyReport { requests, io: vec![flush], paused_ms: Some(total), ..LatencyReport::default() }
     }
 
     #[test]

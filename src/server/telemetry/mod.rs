@@ -37,3 +37,4 @@ pub(crate) mod security;
 pub mod subscriber;
 pub(crate) mod topics;
 pub(crate) mod transactions;
+pub mod usage;

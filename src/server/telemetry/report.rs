@@ -63,6 +63,9 @@ pub struct SlowRequest {
     pub api: String,
     /// What its client calls itself, and where it is.
     pub client: String,
+    /// Its principal's name. Brokers before 0.6.0 omit it.
+    #[serde(default)]
+    pub user: Option<String>,
     /// The first partition that it names; none where it names none, or only its answer was slow to leave.
     pub partition: Option<String>,
     /// Its size.
@@ -99,6 +102,14 @@ pub struct Stall {
     /// The queues of its io_uring rings when it was over; none where they cannot be seen.
     #[serde(default)]
     pub rings: Option<RingDepths>,
+}
+
+impl SlowRequest {
+    /// The topic of its partition.
+    #[must_use]
+    pub fn topic(&self) -> Option<&str> {
+        Some(self.partition.as_deref()?.rsplit_once('/')?.0)
+    }
 }
 
 impl Stall {
@@ -242,11 +253,11 @@ impl ApiReport {
         Stage::all().filter_map(mean).filter(|(_, us)| *us > 0.0).collect()
     }
 
-    /// Like [`stages_at`](Self::stages_at), but scaled so that the stages add up to the quantile. `wait` is not part of
-    /// the total and stays as it is.
+    /// Like [`stages_at`](Self::stages_at), but scaled so that the stages add up to the quantile. Those that are not
+    /// [latency](Stage::is_latency) stay as they are.
     pub fn breakdown_at(&self, part: f64) -> Vec<(&'static str, f64)> {
         let mut stages = self.stages_at(part);
-        let is_in_total = |name: &str| name != Stage::Wait.name();
+        let is_in_total = |name: &str| Stage::all().any(|stage| stage.name() == name && stage.is_latency());
         let mean_us: f64 = stages.iter().filter(|(name, _)| is_in_total(name)).map(|(_, us)| us).sum();
         let scale = self.total.quantile_us(part) / mean_us;
         stages.iter_mut().filter(|(name, _)| is_in_total(name)).for_each(|(_, us)| *us *= scale);

@@ -239,23 +239,31 @@ impl Drop for Tally<'_> {
 /// # Errors
 /// As the encoder.
 pub fn encode(encoder: &mut DescriptorEncoder<'_>, apis: &[ApiReport]) -> fmt::Result {
-    let help = "Time from the arrival of a request at the socket until its response is written there, without waits that the client requested.";
+    let help = "Time from the arrival of a request at the socket until its response is written there, without throttles and the waits that the client requested.";
     let mut family = encoder.encode_descriptor("request_seconds", help, None, MetricType::Histogram)?;
+    let fine = latency::fine_bounds_us();
     for api in apis {
-        write(family.encode_family(&[("api", &api.api)])?, &api.total)?;
+        // Fine buckets for all APIs would be thousands of series.
+        let bounds =
+            if matches!(api.api.as_str(), "Produce" | "Fetch") { &fine[..] } else { &latency::BOUNDS_US };
+        write(family.encode_family(&[("api", &api.api)])?, bounds, &api.total)?;
     }
     let help = "Time that requests spent in each stage. A request that skips a stage is not counted in it.";
     let mut family = encoder.encode_descriptor("request_stage_seconds", help, None, MetricType::Histogram)?;
     for api in apis {
         for (stage, counts) in &api.stages {
-            write(family.encode_family(&[("api", &api.api), ("stage", stage)])?, counts)?;
+            write(
+                family.encode_family(&[("api", &api.api), ("stage", stage)])?,
+                &latency::BOUNDS_US,
+                counts,
+            )?;
         }
     }
     Ok(())
 }
 
-fn write(encoder: MetricEncoder<'_>, counts: &Counts) -> fmt::Result {
-    latency::encode(encoder, TICK_NS, counts.sum, counts.buckets.iter().copied())
+fn write(encoder: MetricEncoder<'_>, bounds_us: &[u64], counts: &Counts) -> fmt::Result {
+    latency::encode(encoder, bounds_us, TICK_NS, counts.sum, counts.buckets.iter().copied())
 }
 
 #[cfg(test)]

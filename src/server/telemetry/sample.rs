@@ -3,7 +3,7 @@
 use super::cluster::ClusterCounters;
 use super::counters::ShardCounters;
 use super::history::Past;
-use super::io::{ClassReport, IoMetrics};
+use super::io::{ClassReport, IoMetrics, LatencyReport};
 use super::metrics::Counter;
 use super::readings::Readings;
 use super::report::{ApiReport, ExecutorReport, Report, SlowRequest, Stall};
@@ -33,6 +33,9 @@ pub struct Sample {
     /// Every API that has had a request, whichever the query selects.
     pub api_names: Vec<String>,
     pub apis: Vec<ApiReport>,
+    /// Set if the query selects a user or a topic. `apis` are then no totals, but the requests of this much time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub filtered_ms: Option<u64>,
     /// The slowest first.
     pub slowest: Vec<SampledRequest>,
     /// The longest first.
@@ -88,18 +91,23 @@ impl Sample {
 
         let times = shards.iter().map(|(_, shard)| &shard.times);
         let executors = times.chain(query.shard.is_none().then_some(&control.times)).map(|times| {
-            let apis =
-                times.apis(&|slot| Some(name(slot)).filter(|api| selects(api)), query.since_ms.is_none());
+            let with_stages = query.with_stages || query.since_ms.is_none();
+            let apis = times.apis(&|slot| Some(name(slot)).filter(|api| selects(api)), with_stages);
             ExecutorReport { apis, ..ExecutorReport::default() }
         });
         let apis = Report { executors: executors.collect(), ..Report::default() }.merged();
         let all_times = io.shards.iter().map(|shard| &shard.times).chain([&control.times]);
         let slots: BTreeSet<usize> = all_times.flat_map(|times| times.used_slots()).collect();
 
+        let is_selected = |request: &SlowRequest| {
+            selects(&request.api)
+                && (query.user.is_none() || query.user == request.user)
+                && (query.topic.is_none() || query.topic.as_deref() == request.topic())
+        };
         let (mut slowest, mut stalls) = (Vec::new(), Vec::new());
         for &(shard, counters) in &shards {
             for recent in counters.times.published(query.since_ms.map(|since_ms| since_ms..uptime_ms)) {
-                for (request, classes) in recent.slowest.iter().filter(|(request, _)| selects(&request.api)) {
+                for (request, classes) in recent.slowest.iter().filter(|(request, _)| is_selected(request)) {
                     let background = classes.iter().map(|class| class.name().to_owned()).collect();
                     slowest.push(SampledRequest { shard, request: request.clone(), background });
                 }
@@ -128,8 +136,33 @@ impl Sample {
     /// Removes the partitions of the topics that `is_visible` refuses.
     pub(crate) fn hide_topics(&mut self, is_visible: impl Fn(&str) -> bool) {
         for sampled in self.slowest.iter_mut().chain(self.past.iter_mut().flat_map(Past::requests)) {
-            let partition = &mut sampled.request.partition;
-            partition.take_if(|name| !name.rsplit_once('/').is_some_and(|(topic, _)| is_visible(topic)));
+            if !sampled.request.topic().is_some_and(&is_visible) {
+                sampled.request.partition = None;
+            }
+        }
+    }
+
+    /// The same as `/latency` would report it. The first executor has the latencies of all.
+    #[must_use]
+    pub fn into_report(self) -> LatencyReport {
+        let shard = |id| ExecutorReport { name: format!("shard {id}"), ..ExecutorReport::default() };
+        let mut shards = BTreeMap::from([(0, ExecutorReport { apis: self.apis, ..shard(0) })]);
+        let (mut slowest, mut slowest_background) = (self.slowest, Vec::new());
+        slowest.sort_by_key(|sampled| sampled.shard);
+        for SampledRequest { shard: id, request, background } in slowest {
+            shards.entry(id).or_insert_with(|| shard(id)).slowest.push(request);
+            slowest_background.push(background);
+        }
+        for SampledStall { shard: id, stall } in self.stalls {
+            shards.entry(id).or_insert_with(|| shard(id)).stalls.push(stall);
+        }
+        let executors = shards.into_values().collect();
+        LatencyReport {
+            requests: Report { node_id: self.node_id, uptime_ms: self.uptime_ms, executors },
+            io: self.io,
+            slowest_background,
+            paused_ms: Some(self.paused_ms),
+            budget_waits: self.events.get(BUDGET_WAITS).copied().unwrap_or(0),
         }
     }
 }
@@ -165,7 +198,7 @@ mod tests {
             io.shards[shard].times.record(slot, &trace);
         }
         let counts = |api: Option<&str>, shard| {
-            let query = Query { api: api.map(String::from), shard, since_ms: None };
+            let query = Query { api: api.map(String::from), shard, ..Query::default() };
             let sample =
                 Sample::collect(&query, &io, &ClusterCounters::default(), |slot| ["Produce", "Fetch"][slot]);
             assert_eq!(sample.api_names, ["Produce", "Fetch"]);

@@ -1,5 +1,6 @@
 //! Traffic and size per topic, with a limit on the number of topics that get series of their own.
 
+use super::usage::{OTHER, Totals, encode_totals};
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use ringlog_machine::data_plane::replica::TopicTraffic;
@@ -9,16 +10,15 @@ use std::fmt;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Label value of the series that sums up everything beyond the cardinality limit. It is not a legal topic name.
-pub(super) const OTHER: &str = "(other)";
-
 /// A topic's traffic since the process started, and its current size.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct TopicUsage {
     produce_bytes: u64,
     produce_records: u64,
     fetch_bytes: u64,
     size_bytes: u64,
+    /// What its clients have cost.
+    pub clients: Totals,
 }
 
 impl TopicUsage {
@@ -29,6 +29,7 @@ impl TopicUsage {
             produce_records: traffic.produced_records.get(),
             fetch_bytes: traffic.fetched_bytes.get(),
             size_bytes,
+            clients: Totals::default(),
         }
     }
 
@@ -37,6 +38,7 @@ impl TopicUsage {
         self.produce_records += other.produce_records;
         self.fetch_bytes += other.fetch_bytes;
         self.size_bytes += other.size_bytes;
+        self.clients.add(&other.clients);
     }
 
     /// The traffic since `earlier`, and the current size.
@@ -46,6 +48,7 @@ impl TopicUsage {
             produce_records: self.produce_records.saturating_sub(earlier.produce_records),
             fetch_bytes: self.fetch_bytes.saturating_sub(earlier.fetch_bytes),
             size_bytes: self.size_bytes,
+            clients: self.clients.since(&earlier.clients),
         }
     }
 }
@@ -122,7 +125,9 @@ impl TopicSeries {
         for (topic, usage) in &series {
             family.encode_family(&[("topic", *topic)])?.encode_gauge(&usage.size_bytes)?;
         }
-        Ok(())
+        // The counters above also have the records that no client has sent, such as dead letters.
+        let clients: Vec<_> = series.iter().map(|(topic, usage)| (*topic, usage.clients)).collect();
+        encode_totals(encoder, "topic", &clients, &["produce_bytes", "produce_records", "fetch_bytes"])
     }
 }
 

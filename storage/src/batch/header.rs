@@ -357,6 +357,25 @@ pub fn split(mut bytes: &[u8]) -> impl Iterator<Item = (BatchInfo, &[u8])> {
     })
 }
 
+/// The records in whole batches, whose bytes may be divided among `parts` anywhere. The first few headers stand for the rest,
+/// so the cost does not grow with their number.
+#[must_use]
+pub fn estimate_records<'a>(parts: impl Iterator<Item = &'a [u8]>) -> u64 {
+    const HEADERS_MAX: usize = 16;
+    let (mut headers, mut records, mut counted_bytes, mut bytes) = (0, 0.0, 0usize, 0);
+    for part in parts {
+        while headers < HEADERS_MAX
+            && let Some(rest) = counted_bytes.checked_sub(bytes).and_then(|start| part.get(start..))
+            && let Ok(info) = peek(rest)
+        {
+            (headers, counted_bytes) = (headers + 1, counted_bytes + info.size);
+            records += f64::from(info.record_count);
+        }
+        bytes += part.len();
+    }
+    (records * bytes as f64 / counted_bytes.max(1) as f64) as u64
+}
+
 /// Whether the CRC-32C of a whole batch fits its bytes. `batch` must end where the batch ends.
 #[inline]
 pub fn crc_is_right(batch: &[u8]) -> bool {
@@ -385,6 +404,15 @@ mod tests {
             producer_epoch: I16::new(-1),
             base_sequence: I32::new(-1),
             record_count: I32::new(5),
+        }
+    }
+
+    #[test]
+    fn records_are_estimated_across_parts() {
+        let mut batch = zerocopy::IntoBytes::as_bytes(&Header { length: I32::new(188), ..header() }).to_vec();
+        batch.resize(200, 0);
+        for (batches, part_bytes) in [(0, 100), (3, 100), (3, 600), (100, 300), (100, 230)] {
+            assert_eq!(estimate_records(batch.repeat(batches).chunks(part_bytes)), 5 * batches as u64);
         }
     }
 

@@ -39,7 +39,7 @@ pub use header::{
     Attributes, BatchInfo, HEADER_BYTES, HeaderError, MAGIC, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP,
     TimestampType, crc_is_right, peek,
 };
-pub use header::{IMPORTED_PRODUCER_BIT, MAX_BASE_OFFSET, split};
+pub use header::{IMPORTED_PRODUCER_BIT, MAX_BASE_OFFSET, estimate_records, split};
 pub use invalid::{InvalidBatches, find_invalid};
 pub use records::{Decompressed, Headers, OpenError, Record, RecordError, RecordIter, records_of};
 pub(crate) use retain::{BatchRecords, LimitsTooLow, Selection, emptied};

@@ -157,7 +157,7 @@ impl PipedWindow {
     }
 
     /// Keeps a part of the filled range, unless it is too small to be worth the pipes.
-    pub fn into_records(mut self, part: Range<usize>) -> Option<PipedRecords> {
+    pub fn into_records(mut self, part: Range<usize>, record_count: u64) -> Option<PipedRecords> {
         assert!(self.filled_to == self.range.end && self.range.start + part.end as u64 <= self.range.end);
         if part.len() < self.leases[0].pipes.limits.records_bytes_min {
             return None;
@@ -170,7 +170,7 @@ impl PipedWindow {
             skipped -= bytes;
         }
         self.leases.retain(|lease| lease.bytes > 0);
-        Some(PipedRecords { leases: self.leases, len: part.len(), unsent: part.len(), memory })
+        Some(PipedRecords { leases: self.leases, len: part.len(), unsent: part.len(), memory, record_count })
     }
 }
 
@@ -180,6 +180,8 @@ pub struct PipedRecords {
     len: usize,
     unsent: usize,
     memory: usize,
+    /// An [estimate](crate::batch::estimate_records).
+    pub record_count: u64,
 }
 
 impl PipedRecords {

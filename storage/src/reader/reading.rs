@@ -169,8 +169,9 @@ impl Reading {
         let cut = Cut::of(bytes, from.offset..self.read.end, &self.wanted, &self.read.epochs);
         let Ok(Cut::Batches { start, end, end_offset }) = cut else { return None };
         segment.batch_bytes.store(peek(&bytes[start..end]).ok()?.size, Ordering::Relaxed);
+        let count = crate::batch::estimate_records([&bytes[start..end]].into_iter());
         drop(mapping);
-        let records = window.into_records(start..end)?;
+        let records = window.into_records(start..end, count)?;
         self.returned = from.position + start as u64..from.position + end as u64;
         Some((FileRecords::Piped(Box::new(records)), end_offset))
     }

@@ -410,6 +410,11 @@ impl Probe<'_> {
                 "last_epoch": -1, "read_committed": false, "conditions": {},
             })
             .to_string(),
+            20_016 => {
+                let response = crate::export::call_raw(self.client, key, b"{}");
+                let report: serde_json::Value = serde_json::from_slice(&response).unwrap();
+                return assert_eq!(report["is_own_only"], !self.is_allowed);
+            }
             _ => panic!("API {key} needs a case here"),
         };
         let response = crate::export::call_raw(self.client, key, body.as_bytes());

@@ -6,9 +6,10 @@ use serde::de::DeserializeOwned;
 
 use super::Survey;
 use super::checks::{CHECKS, CONSUMER_LAG};
+use crate::latency::describe::{call_once, malformed};
 use ringlog_api::describe_latency::DescribeLatencyRequest;
+use ringlog_client::kafka::Client;
 use ringlog_client::kafka::error::{ClientError, Result};
-use ringlog_client::kafka::{Client, caps};
 use ringlog_machine::base::latency::Query;
 use ringlog_platform::clock::wall_ms;
 use ringlog_server::telemetry::readings::Readings;
@@ -82,12 +83,9 @@ pub(crate) fn describe_broker<T: DeserializeOwned>(
     node: i32,
     mut request: DescribeLatencyRequest,
 ) -> Result<T> {
-    request.query = Query { api: Some(String::new()), shard: None, since_ms: Some(u64::MAX) };
-    let (peer, wait_ms) = (client.peer_of(node)?, WAIT_MS.min(client.timeout_ms()));
-    let response = client.open(&peer, wait_ms)?.call(&request, caps::ANY, wait_ms);
-    let response = response.inspect_err(|error| client.drop_if_broken(&peer, error))?;
+    request.query = Query { api: Some(String::new()), since_ms: Some(u64::MAX), ..Query::default() };
+    let response = call_once(client, node, &request, "DescribeLatency")?;
     let sample =
         response.0.map_err(|error| ClientError::kafka(error.code.0, format!("metrics of broker {node}")))?;
-    serde_json::from_str(sample.get())
-        .map_err(|error| ClientError::Malformed { peer, what: error.to_string() })
+    serde_json::from_str(sample.get()).map_err(|error| malformed(node, &error))
 }

@@ -10,6 +10,7 @@ mod roles;
 mod schemas;
 mod security;
 mod settings;
+mod top;
 mod topics;
 mod transactions;
 
@@ -19,7 +20,7 @@ use super::error::{ApiError, Result};
 use super::params::Params;
 use super::session::Session;
 
-const TABLE: [&[Route]; 11] = [
+const TABLE: [&[Route]; 12] = [
     brokers::ROUTES,
     cluster::ROUTES,
     groups::ROUTES,
@@ -29,6 +30,7 @@ const TABLE: [&[Route]; 11] = [
     schemas::ROUTES,
     security::ROUTES,
     settings::ROUTES,
+    top::ROUTES,
     topics::ROUTES,
     transactions::ROUTES,
 ];

@@ -6,7 +6,7 @@ import {
   badge, button, card, empty, field, fill, formValues, get, h, icon, input, notice, select, session, whileBusy,
 } from './ui.js';
 
-const SECTIONS = ['Cluster', 'Latency', 'Topics', 'Schemas', 'Groups', 'Transactions', 'Security'];
+const SECTIONS = ['Cluster', 'Latency', 'Top', 'Topics', 'Schemas', 'Groups', 'Transactions', 'Security'];
 const prefersDark = matchMedia('(prefers-color-scheme: dark)');
 const systemTheme = () => (prefersDark.matches ? 'dark' : 'light');
 

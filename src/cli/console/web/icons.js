@@ -32,6 +32,7 @@ const PATHS = {
   search: 'M4 11a7 7 0 1 0 14 0a7 7 0 1 0-14 0M16 16l4 4',
   security: 'M12 3l8 3v5q0 7-8 10-8-3-8-10V6z',
   theme: `${RING}M12 3v18M12 9l4-4M12 14l7-7M12 19l8-8`,
+  top: 'M4 6h16M4 12h10M4 18h5',
   topics: 'M3 8l9-4 9 4-9 4zM3 12l9 4 9-4M3 16l9 4 9-4',
   transactions: 'M4 8h15M15 4l4 4-4 4M20 16H5M9 12l-4 4 4 4',
   trash: 'M4 7h16M9 7V4h6v3M6 7l1 13h10l1-13',

@@ -10,6 +10,7 @@ import { routes as records } from './pages/records.js';
 import { routes as roles } from './pages/roles.js';
 import { routes as schemas } from './pages/schemas.js';
 import { routes as security } from './pages/security.js';
+import { routes as top } from './pages/top.js';
 import { routes as topics } from './pages/topics.js';
 import { routes as transactions } from './pages/transactions.js';
 import { finishSso } from './sso.js';
@@ -17,7 +18,7 @@ import { ApiError, card, describe, empty, failure, get, link, notice, page, redr
 import { View } from './view.js';
 
 const ROUTES = Object.entries({
-  ...cluster, ...brokers, ...latency, ...records, ...topics, ...schemas, ...groups, ...transactions, ...security, ...roles,
+  ...cluster, ...brokers, ...latency, ...top, ...records, ...topics, ...schemas, ...groups, ...transactions, ...security, ...roles,
 });
 
 let visit = new AbortController();

@@ -106,6 +106,7 @@ fn stage_colour(stage: Stage) -> RGBColor {
         Stage::Sync => RGBColor(128, 177, 211),
         Stage::Replicate => RGBColor(251, 128, 114),
         Stage::Wait => WHITE,
+        Stage::Throttle => RGBColor(240, 240, 240),
         Stage::Read => RGBColor(188, 128, 189),
         Stage::Work => RGBColor(217, 217, 217),
         Stage::Answer => RGBColor(252, 205, 229),
@@ -134,7 +135,12 @@ fn percentile_curve(run: &Run) -> Vec<(f64, u64)> {
 
 fn percentile_panel(canvas: &mut Canvas, runs: &[Run], curves: &[Vec<(f64, u64)>], latency: &YAxis) {
     heading(canvas, "Latency by percentile, whole run");
-    canvas.legend(&runs.iter().enumerate().map(run_legend).collect::<Vec<_>>());
+    // The curve ends below the maximum.
+    let with_max = |(index, run): (usize, &Run)| {
+        let (symbol, name) = run_legend((index, run));
+        (symbol, format!("{name}, max {}", duration_text(run.latency.max() as f64)))
+    };
+    canvas.legend(&runs.iter().enumerate().map(with_max).collect::<Vec<_>>());
     let max = curves.iter().flatten().map(|(x, _)| (x - 1e-6).ceil()).fold(1.0, f64::max);
     let positions = [nines(0.5), 1.0, 2.0, 3.0, 4.0, 5.0];
     let labels = ["p50", "p90", "p99", "p99.9", "p99.99", "p99.999"].map(str::to_owned);
@@ -166,7 +172,7 @@ struct Series {
     values: Vec<(f64, u64)>,
 }
 
-/// p50, p99, maximum and stalls of a single run; p99 of each of several runs.
+/// p50, p99, maximum and stalls of a single run; p99 and maximum of each of several runs.
 fn time_series(runs: &[Run]) -> Vec<Series> {
     let series = |symbol, name: &str, intervals: &[Interval], value: fn(&Interval) -> u64| Series {
         symbol,
@@ -174,11 +180,14 @@ fn time_series(runs: &[Run]) -> Vec<Series> {
         values: intervals.iter().map(|interval| (interval.end_s, value(interval))).collect(),
     };
     let [run] = runs else {
-        let p99 = |(index, run): (usize, &Run)| {
-            let (symbol, name) = run_legend((index, run));
-            series(symbol, &format!("{name}, p99"), &run.intervals, |interval| interval.p99_ns)
+        let of_run = |(index, run): (usize, &Run)| {
+            let ((line, name), dots) = (run_legend((index, run)), Symbol::Dot(run_stroke(index).colour));
+            [
+                series(line, &format!("{name}, p99"), &run.intervals, |interval| interval.p99_ns),
+                series(dots, &format!("{name}, max"), &run.intervals, |interval| interval.max_ns),
+            ]
         };
-        return runs.iter().enumerate().map(p99).collect();
+        return runs.iter().enumerate().flat_map(of_run).collect();
     };
     let line = |dash| Symbol::Line(Stroke { dash, ..run_stroke(0) });
     let mut all = vec![

@@ -88,8 +88,7 @@ pub fn run(name: String, log: &[u8], api: Option<&str>) -> Result<Run, String> {
         return Err(NO_REQUESTS.to_owned());
     }
     let mut stages = Vec::new();
-    // The time that a client asked to wait is not part of the latency.
-    for stage in Stage::all().filter(|stage| *stage != Stage::Wait) {
+    for stage in Stage::all().filter(|stage| stage.is_latency()) {
         stages.push((stage, merge(&lines, &format!("{tag}/{}{BY_LATENCY}", stage.name()))?.0));
     }
     let percentile = |(name, quantile, _): (&'static str, f64, u64)| {

@@ -105,6 +105,7 @@ impl Evidence<'_> {
             Stage::Answer => ("An earlier request of the connection was slow, or these timed out.", REPLICAS),
             Stage::Work => ("The requests are expensive, wait for the controller, or timed out.", CLIENTS),
             Stage::Wait => ("The clients requested this wait.", CLIENTS),
+            Stage::Throttle => ("A quota throttles the clients.", "Run `ringlog quota list`."),
             Stage::Notice => ("A broker stopped sending heartbeats.", "Check that broker's log."),
         }
     }

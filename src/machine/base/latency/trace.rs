@@ -39,6 +39,7 @@ macro_rules! stages {
 }
 
 stages! {
+    Throttle = 15, "throttle": "Waiting for the end of a quota's delay.",
     Socket = 13, "socket": "Waiting in the socket until the shard reads it.",
     Receive = 0, "receive": "Receiving the request, from the read of its first byte.",
     Queue = 1, "queue": "Waiting for memory, and for earlier requests of the connection.",
@@ -54,6 +55,14 @@ stages! {
     Answer = 10, "answer": "Waiting for the response to be complete and next in order.",
     Send = 11, "send": "Writing the response to the socket.",
     Notice = 12, "notice": "Detecting that a broker has failed.",
+}
+
+impl Stage {
+    /// Whether the stage is part of the broker's latency. The client has asked for a wait, and has caused a throttle.
+    #[must_use]
+    pub const fn is_latency(self) -> bool {
+        !matches!(self, Stage::Wait | Stage::Throttle)
+    }
 }
 
 /// Where the time of one request went.
@@ -72,10 +81,12 @@ impl Trace {
         Trace { began, last: began, spent: [0; Stage::COUNT] }
     }
 
-    /// A request that reached the socket at `arrived_ns`, and whose first byte was read at `read_ns`.
+    /// A request that reached the socket at `arrived_ns`, and whose first byte was read at `read_ns`. The last throttle of its
+    /// connection ended at `throttled_until_ns`.
     #[inline]
-    pub fn from_socket(arrived_ns: u64, read_ns: u64) -> Trace {
+    pub fn from_socket(arrived_ns: u64, throttled_until_ns: u64, read_ns: u64) -> Trace {
         let mut trace = Trace::new(arrived_ns.min(read_ns));
+        trace.mark(Stage::Throttle, throttled_until_ns);
         trace.mark(Stage::Socket, read_ns);
         trace
     }
@@ -101,11 +112,14 @@ impl Trace {
         &self.spent
     }
 
-    /// What all took but [`Stage::Wait`], which the client asked for, in ticks.
+    /// The ticks of the stages that are [latency](Stage::is_latency).
     #[must_use]
     #[inline]
     pub fn total(&self) -> u32 {
-        let whole = self.last - self.began - u64::from(self.spent(Stage::Wait));
+        let whole = self.last
+            - self.began
+            - u64::from(self.spent(Stage::Wait))
+            - u64::from(self.spent(Stage::Throttle));
         u32::try_from(whole).unwrap_or(u32::MAX)
     }
 }
@@ -126,9 +140,20 @@ mod tests {
 
     #[test]
     fn the_wait_in_the_socket_is_part_of_the_total() {
-        let mut trace = Trace::from_socket(640, 7_040);
+        let mut trace = Trace::from_socket(640, 0, 7_040);
         trace.mark(Stage::Send, 7_680);
         assert_eq!((trace.spent(Stage::Socket), trace.total()), (100, 110));
+    }
+
+    #[test]
+    fn a_throttle_is_not_part_of_the_total() {
+        // Read after the throttle, and before it with an earlier request.
+        for (read_ns, socket) in [(64_001_280, 10), (1_280, 0)] {
+            let mut trace = Trace::from_socket(640, 64_000_640, read_ns);
+            trace.mark(Stage::Queue, 64_001_920);
+            let spent = [Stage::Throttle, Stage::Socket].map(|stage| trace.spent(stage));
+            assert_eq!((spent, trace.total()), ([1_000_000, socket], 20));
+        }
     }
 
     #[test]
@@ -165,7 +190,8 @@ mod tests {
             }
             let sum: u64 = Stage::ALL.iter().map(|stage| u64::from(trace.spent(*stage))).sum();
             prop_assert_eq!(sum, end / TICK_NS - began / TICK_NS);
-            prop_assert_eq!(sum, u64::from(trace.total()) + u64::from(trace.spent(Stage::Wait)));
+            let apart = Stage::all().filter(|stage| !stage.is_latency()).map(|stage| u64::from(trace.spent(stage)));
+            prop_assert_eq!(sum, u64::from(trace.total()) + apart.sum::<u64>());
         }
     }
 }

@@ -247,7 +247,7 @@ settings! {
         .unit(Milliseconds).at_least(1).dynamic()
         => stall_ms: u64,
     new("ringlog.metrics.cardinality.max", Int, "1000",
-        "Most topics, and most pairs of consumer group and topic, that get series of their own in /metrics. The rest is \
+        "Most topics, users, and pairs of consumer group and topic that get series of their own in /metrics. The rest is \
          summed up under the label value (other).")
         .at_least(0)
         => metrics_cardinality_max: usize,

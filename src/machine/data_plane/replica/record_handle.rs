@@ -57,6 +57,21 @@ impl RecordHandle {
         }
     }
 
+    /// An [estimate](ringlog_storage::batch::estimate_records) for the handles of one read.
+    #[must_use]
+    pub fn record_count(handles: &[RecordHandle]) -> u64 {
+        match handles {
+            [RecordHandle::Piped(records)] => records.record_count,
+            _ => ringlog_storage::batch::estimate_records(handles.iter().filter_map(RecordHandle::in_memory)),
+        }
+    }
+
+    /// Whether the records were read from a segment.
+    #[must_use]
+    pub fn is_from_file(&self) -> bool {
+        matches!(self, RecordHandle::Cold(_) | RecordHandle::Piped(_))
+    }
+
     /// A handle to some of its bytes.
     pub(crate) fn part(&self, part: Range<usize>) -> RecordHandle {
         match self {

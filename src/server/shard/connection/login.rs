@@ -202,6 +202,8 @@ impl Login<'_> {
                     response::encode(0, id, &api_versions::unsupported_version())
                 }
                 LoginRequest::ApiVersions(Some(request)) => {
+                    conn.account
+                        .set_software(&request.client_software_name, &request.client_software_version);
                     let image = shard.image();
                     let response =
                         api_versions::respond_before_login(version, &request, handlers::view(shard, &image));

@@ -6,7 +6,7 @@ use crate::clock::monotonic_ms;
 use crate::runtime::task;
 use crate::security::admission::Problem;
 use crate::shard::timing::{self, Doing};
-use crate::shard::{Shard, dispatch, quotas};
+use crate::shard::{Shard, dispatch, quotas, usage};
 use crate::tls;
 use crate::transport::{IoError, SHORT_READ_BYTES};
 use bytes::{Buf, Bytes};
@@ -75,6 +75,7 @@ pub(super) async fn read_loop(shard: &Rc<Shard>, conn: &Rc<Conn>) {
 async fn read_scratch(shard: &Rc<Shard>, conn: &Rc<Conn>) -> Option<Unread> {
     conn.wait_to_read().await;
     let limit = if conn.sends_large.get() { PREFIX_BYTES } else { SCRATCH_BYTES };
+    let began_ns = shard.timing.read_clock();
     let read = shard
         .clients
         .scratch
@@ -84,6 +85,7 @@ async fn read_scratch(shard: &Rc<Shard>, conn: &Rc<Conn>) -> Option<Unread> {
         Ok((count, rest)) => {
             shard.pump();
             timing::check_stall(shard, Doing::Requests, conn.last_byte_ns.get());
+            usage::on_busy_since(shard, conn, began_ns);
             // A client that sends without pause must not starve the others.
             task::yield_if_needed().await;
             return match rest {
@@ -125,9 +127,7 @@ fn dispatch_scratch(shard: &Rc<Shard>, conn: &Rc<Conn>, received: &[u8]) -> Resu
 /// Dispatches frames for which the connection had no room when they arrived.
 async fn dispatch_buffered(shard: &Rc<Shard>, conn: &Rc<Conn>, mut bytes: Bytes) -> Option<Unread> {
     conn.wait_to_read().await;
-    shard.timing.read_clock();
-    let (done, stop) = dispatch_frames(shard, conn, &bytes, Some(&bytes), None);
-    shard.pump();
+    let (done, stop) = dispatch_owned(shard, conn, &bytes, None);
     bytes.advance(done);
     resume(shard, conn, bytes, stop).await
 }
@@ -157,9 +157,7 @@ async fn resume(shard: &Rc<Shard>, conn: &Rc<Conn>, mut rest: Bytes, mut stop: S
             }
             Stop::NoBudget => {
                 let reservation = conn.wait_for_grant().await?;
-                shard.timing.read_clock();
-                let (done, again) = dispatch_frames(shard, conn, &rest, Some(&rest), Some(reservation));
-                shard.pump();
+                let (done, again) = dispatch_owned(shard, conn, &rest, Some(reservation));
                 (rest, stop) = (rest.slice(done..), again);
             }
         }
@@ -195,9 +193,11 @@ async fn receive(shard: &Shard, conn: &Rc<Conn>, partial: &mut Partial) -> Resul
         if partial.buffer.len() == partial.buffer.capacity() {
             grow(shard, conn, partial).await.ok_or(CloseReason::Broken)?;
         }
+        let began_ns = shard.timing.read_clock();
         match conn.transport.read_spare(&mut partial.buffer) {
             Ok(count) => {
                 conn.last_byte_ns.set(shard.timing.read_clock());
+                usage::on_busy_since(shard, conn, began_ns);
                 conn.machine.borrow_mut().received(shard.timing.now_ms(), count);
                 task::yield_if_needed().await;
             }
@@ -228,11 +228,23 @@ async fn finish_frame(shard: &Rc<Shard>, conn: &Rc<Conn>, mut partial: Partial) 
         shard.memory.frame_is_whole(reservation);
     }
     let bytes = Bytes::from(buffer);
+    let (done, stop) = dispatch_owned(shard, conn, &bytes, reservation);
+    resume(shard, conn, bytes.slice(done..), stop).await
+}
+
+/// [`dispatch_frames`] for bytes outside the scratch buffer.
+fn dispatch_owned(
+    shard: &Rc<Shard>,
+    conn: &Rc<Conn>,
+    bytes: &Bytes,
+    reservation: Option<Reservation>,
+) -> (usize, Stop) {
     let began_ns = shard.timing.read_clock();
-    let (done, stop) = dispatch_frames(shard, conn, &bytes, Some(&bytes), reservation);
+    let dispatched = dispatch_frames(shard, conn, bytes, Some(bytes), reservation);
     shard.pump();
     timing::check_stall(shard, Doing::Requests, began_ns);
-    resume(shard, conn, bytes.slice(done..), stop).await
+    usage::on_busy_since(shard, conn, began_ns);
+    dispatched
 }
 
 /// Dispatches the complete frames at the start of `received`. Returns their total size, and why it stopped.

@@ -2,10 +2,10 @@
 
 use super::{Answer, Conn, Response};
 use crate::runtime::task;
-use crate::shard::Shard;
 use crate::shard::file_reads::is_disk_busy;
 use crate::shard::memory::Held;
 use crate::shard::timing::{self, Doing, Traced};
+use crate::shard::{Shard, usage};
 use crate::transport::IoError;
 use ringlog_machine::base::connection::CloseReason;
 use ringlog_machine::base::latency::Stage;
@@ -75,7 +75,9 @@ pub(super) async fn write_loop(shard: Rc<Shard>, conn: Rc<Conn>) {
         match result {
             Ok(count) => {
                 // The cached time is from before the write: `gather` read the clock last.
-                timing::check_stall(&shard, Doing::Answers, shard.timing.now_ns());
+                let began_ns = shard.timing.now_ns();
+                timing::check_stall(&shard, Doing::Answers, began_ns);
+                usage::on_busy_since(&shard, &conn, began_ns);
                 sent_of_first = remove_sent(&shard, &conn, &mut pieces, sent_of_first + count);
                 conn.machine.borrow_mut().sent(shard.timing.now_ms(), count);
                 conn.wake_reader();
@@ -216,6 +218,7 @@ fn remove_sent(shard: &Shard, conn: &Conn, pieces: &mut VecDeque<Piece>, mut sen
     let mut tally = shard.counters().times.tally();
     for traced in pieces.range(..whole).filter_map(|piece| piece.traced.as_ref()) {
         shard.timing.note_answered(conn, traced, &mut tally);
+        usage::on_answered(shard, conn, traced);
     }
     pieces.drain(..whole);
     sent

@@ -38,6 +38,7 @@ pub(in crate::shard) async fn export(
         correlation_id: call.correlation_id,
         request,
         keeps_order: false,
+        crosses_racks: false,
         subscriber: RefCell::default(),
         pending: Cell::new(None),
     };
@@ -48,7 +49,7 @@ pub(in crate::shard) async fn export(
     };
     let plan: Vec<_> = positions.iter().map(partition).collect();
     let Outcome { parts, reads, held, .. } = fetch.read(request, None, Partitions::Export(&plan)).await;
-    fetch.count_bytes(&parts, &reads);
+    call.topic.set(fetch.count_records(call.api, &parts, &reads));
     quotas::charge_fetch(shard, &fetch.conn, reads.iter().map(|read| read.bytes).sum());
     (reads, held)
 }

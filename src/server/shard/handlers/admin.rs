@@ -291,6 +291,8 @@ mod tests {
                 client_id: None,
                 client_address: std::net::Ipv4Addr::LOCALHOST.into(),
                 written: Default::default(),
+                topic: Default::default(),
+                has_error: Default::default(),
                 fetched: Default::default(),
                 encoded: Default::default(),
             };

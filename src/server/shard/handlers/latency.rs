@@ -9,10 +9,13 @@ use crate::telemetry::sample::Sample;
 use ringlog_api::access::Authorized;
 use ringlog_api::describe_latency::{DescribeLatencyRequest, DescribeLatencyResponse};
 use ringlog_api::table::slot_name;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::cluster::security::acl::{Operation, ResourceType};
 use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use uuid::Uuid;
 
 /// A scrape's work grows with the partitions and groups. So it is reused for one millisecond for each, up to this time.
 const REUSE_MS_MAX: u64 = 15_000;
@@ -22,16 +25,34 @@ pub(super) async fn describe(
     request: Authorized<DescribeLatencyRequest>,
 ) -> DescribeLatencyResponse {
     // Boxed, because every API's task is as large as the largest handler.
-    DescribeLatencyResponse(Ok(Box::pin(sample(call, request.into_inner())).await))
+    DescribeLatencyResponse(Box::pin(sample(call, request.into_inner())).await)
 }
 
-async fn sample(call: &Call, request: DescribeLatencyRequest) -> Box<RawValue> {
+/// The id of a topic that the caller may describe.
+fn topic_id(call: &Call, name: &str) -> Result<Uuid, ApiError> {
+    let image = call.shard.image();
+    if !access::of(call, &image).permits(Operation::Describe, ResourceType::Topic, name) {
+        return Err(ApiError::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, "It needs Describe on the topic."));
+    }
+    let unknown = || ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "The topic does not exist.");
+    image.topic_id(name).ok_or_else(unknown)
+}
+
+async fn sample(call: &Call, request: DescribeLatencyRequest) -> Result<Box<RawValue>, ApiError> {
     let DescribeLatencyRequest { mut query, with_past, with_readings, with_stability } = request;
+    let topic = query.topic.as_deref().map(|name| topic_id(call, name)).transpose()?;
     let node = Arc::clone(&call.shard.shared);
     let collect = move || {
         let past = with_past.then(|| node.recorder.past(&query)).flatten();
         query.since_ms = past.as_ref().map(Past::cursor_ms).or(query.since_ms);
-        Sample { past, ..node.latency_sample(&query, slot_name) }
+        let mut sample = Sample { past, ..node.latency_sample(&query, slot_name) };
+        if query.is_filtered() {
+            let window = node.recorder.usage().closed_in(&(query.since_ms.unwrap_or(0)..sample.uptime_ms));
+            sample.apis = window.latencies(query.user.as_deref(), topic);
+            sample.apis.retain(|api| query.api.as_ref().is_none_or(|selected| *selected == api.api));
+            sample.filtered_ms = Some(window.duration_ms());
+        }
+        sample
     };
     let mut sample = blocking(collect).await;
     if with_readings {
@@ -59,5 +80,5 @@ async fn sample(call: &Call, request: DescribeLatencyRequest) -> Box<RawValue> {
             is_visible(ResourceType::Group, group) && is_visible(ResourceType::Topic, topic)
         });
     }
-    blocking(move || to_raw_value(&sample).expect("a sample has only numbers and strings")).await
+    Ok(blocking(move || to_raw_value(&sample).expect("a sample has only numbers and strings")).await)
 }

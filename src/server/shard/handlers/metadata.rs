@@ -36,6 +36,9 @@ pub(super) async fn api_versions(
     call: &Call,
     request: Authorized<ApiVersionsRequest>,
 ) -> ApiVersionsResponse {
+    if let Some(conn) = call.conn.upgrade() {
+        conn.account.set_software(&request.client_software_name, &request.client_software_version);
+    }
     let image = call.shard.image();
     api_versions::respond(call.version, &request, call.view(&image))
 }

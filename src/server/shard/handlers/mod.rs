@@ -23,6 +23,7 @@ mod search;
 mod share_groups;
 mod streams_groups;
 mod transactions;
+mod usage;
 
 pub(super) use metadata::{is_due, log_not_created};
 pub(super) use producers::ProducerIds;
@@ -48,6 +49,7 @@ use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::sync::atomic::Ordering;
+use uuid::Uuid;
 
 /// The panic message for a machine whose reply is of another kind than the request.
 const MISMATCH: &str = "the reply does not match the request";
@@ -92,6 +94,9 @@ pub(super) struct Call {
     pub client_address: IpAddr,
     /// The timing of the coordinator write that the request waited for; of the last to finish, if there were several.
     pub written: Cell<Done>,
+    /// The topic that the request is counted for, or nil.
+    pub topic: Cell<Uuid>,
+    pub has_error: Cell<bool>,
     /// The partitions of a ShareFetch response. Their records are not copied into the response struct.
     pub fetched: Cell<Option<Box<share::Fetched>>>,
     /// The frame, if the handler has encoded it. The response struct then only supplies the error codes.
@@ -124,6 +129,7 @@ impl Call {
 
     pub(super) fn count_error(&self, code: ErrorCode) {
         self.shard.requests.errors.count(self.api.spec().key, code);
+        self.has_error.set(self.has_error.get() || code.is_error());
     }
 }
 

@@ -27,6 +27,8 @@ pub struct SharedProduce {
     pub(super) transaction: Option<InTransaction>,
     /// The forwarded partitions without a result, plus one until the home shard has the results of its own.
     missing: AtomicUsize,
+    /// The time that the owners have spent on appending. Their clocks are cached, so small batches show none.
+    busy_ns: AtomicU64,
     /// By index in the request. Those of the home shard's partitions stay empty.
     slots: Box<[Slot]>,
 }
@@ -102,6 +104,7 @@ impl SharedProduce {
             options,
             transaction: produce.transaction.clone(),
             missing: AtomicUsize::new(1),
+            busy_ns: AtomicU64::new(0),
             slots,
         })
     }
@@ -125,8 +128,20 @@ impl SharedProduce {
         outbox::push(shard, owner, Item::Append { request: Arc::clone(self), index, key, batch });
     }
 
-    pub(super) fn appended_ns(&self, index: usize) -> &AtomicU64 {
-        &self.slots[index].appended_ns
+    pub(super) fn appended_ns(&self, index: usize) -> u64 {
+        self.slots[index].appended_ns.load(Ordering::Relaxed)
+    }
+
+    /// On an owner: a batch has been copied into its log.
+    pub(super) fn set_appended(&self, index: usize, began_ns: u64, now_ns: u64) {
+        self.slots[index].appended_ns.store(now_ns, Ordering::Relaxed);
+        if now_ns > began_ns {
+            self.busy_ns.fetch_add(now_ns - began_ns, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn busy_ns(&self) -> u64 {
+        self.busy_ns.load(Ordering::Relaxed)
     }
 
     /// On an owner: stores a partition's result.

@@ -30,14 +30,16 @@ pub struct Area {
 impl Window<'_> {
     /// The bands from p99 up in the latest seconds, or in the whole window if those had no requests.
     pub fn recent_tail(&self) -> Area {
-        let tail = |seconds: Range<i64>| {
-            let counts = histogram(&self.intervals(&seconds), &(0..BANDS));
-            let p99 = bucket_at(counts.buckets.iter().copied(), 0.99)?;
-            Some(Area { seconds, bands: p99 / ALIKE_BUCKETS..BANDS })
-        };
         let recent = self.seconds.end - RECENT_SECONDS..self.seconds.end;
-        let found = tail(recent.clone()).or_else(|| tail(self.seconds.clone()));
+        let found = self.tail(recent.clone()).or_else(|| self.tail(self.seconds.clone()));
         found.unwrap_or(Area { seconds: recent, bands: 0..BANDS })
+    }
+
+    /// The bands from p99 up, if the seconds had requests.
+    pub(super) fn tail(&self, seconds: Range<i64>) -> Option<Area> {
+        let counts = histogram(&self.intervals(&seconds), &(0..BANDS));
+        let p99 = bucket_at(counts.buckets.iter().copied(), 0.99)?;
+        Some(Area { seconds, bands: p99 / ALIKE_BUCKETS..BANDS })
     }
 
     pub fn explain(&self, area: &Area) -> Value {
@@ -156,10 +158,7 @@ fn with_broker(broker: i32, mut object: Value) -> Value {
 fn background(intervals: &[(i32, &Interval)]) -> Value {
     let mut sums: BTreeMap<&str, ClassReport> = BTreeMap::new();
     for row in intervals.iter().flat_map(|(_, interval)| &interval.io) {
-        let sum = sums.entry(&row.class).or_default();
-        sum.bytes += row.bytes;
-        sum.busy_ns += row.busy_ns;
-        sum.debt = sum.debt.max(row.debt);
+        sums.entry(&row.class).or_default().add(row);
     }
     let rows = sums.iter().map(|(class, sum)| {
         json!({"class": class, "bytes": sum.bytes, "busy_us": sum.busy_ns as f64 / 1e3, "debt": sum.debt})

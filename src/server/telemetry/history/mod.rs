@@ -5,12 +5,14 @@
 //! clocks need not agree.
 
 mod area;
+mod cause;
 mod heatmap;
 mod past;
 #[cfg(test)]
 mod tests;
 
 pub use area::Area;
+pub use cause::{Difference, likely_cause};
 pub use past::Past;
 
 use super::histogram::{BUCKETS, range_of};
@@ -234,8 +236,9 @@ fn cells(api: &ApiReport) -> Vec<Cell> {
     for (band, sums) in &api.alike {
         let Some(cell) = cells.get_mut(band) else { continue };
         cell.stages_us.iter_mut().zip(sums).for_each(|(us, ticks)| *us = ticks_us(*ticks) as f32);
-        // A wait that the client has requested is not latency.
-        cell.stages_us[Stage::Wait as usize] = 0.0;
+        Stage::all()
+            .filter(|stage| !stage.is_latency())
+            .for_each(|stage| cell.stages_us[stage as usize] = 0.0);
     }
     cells.into_values().collect()
 }

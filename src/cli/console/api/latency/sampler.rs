@@ -166,7 +166,8 @@ fn run(sampler: &Weak<Sampler>, mut client: Client, broker: i32, _slot: ThreadSl
     while let Some(due) = sampler.upgrade().and_then(|sampler| lock(&sampler.0).due(broker, monotonic_ms())) {
         let mut has_failed = false;
         for (key, cursor_ms) in due {
-            let query = Query { api: Some(key.api.clone()), shard: key.shard, since_ms: Some(cursor_ms) };
+            let (api, since_ms) = (Some(key.api.clone()), Some(cursor_ms));
+            let query = Query { api, shard: key.shard, since_ms, ..Query::default() };
             let request = DescribeLatencyRequest { query, with_past: cursor_ms == 0, ..Default::default() };
             let (result, arrived_ms) = (describe(&mut client, broker, &request), wall_ms());
             has_failed |= result.as_ref().is_err_and(ClientError::is_retriable);

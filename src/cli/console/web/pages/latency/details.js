@@ -1,6 +1,7 @@
 // The explanation of an area: figures, likely cause, stages, slowest requests and background work.
 
 import { badge, button, card, empty, facts, format, h, link, notice, stat, stats, table } from '../../ui.js';
+import { detail } from '../common.js';
 import { eventLabels, micros, stageLabel, stageStyle, timeRange } from './labels.js';
 
 /** @typedef {import('../../ui.js').Column} Column */
@@ -46,7 +47,7 @@ const REQUESTS = [
   { title: 'Latency', cell: (row) => micros(row.request.total_us), numeric: true },
   { title: 'Stages', cell: requestStages },
   { title: 'Partition', cell: partition },
-  { title: 'Client', cell: (row) => row.request.client, optional: true },
+  { title: 'Client', cell: (row) => [row.request.client, detail(row.request.user)], optional: true },
   { title: 'Size', cell: (row) => format.bytes(row.request.bytes), numeric: true, optional: true },
   PLACE,
   { title: 'Last replica', cell: (row) => row.request.last_replica, optional: true },
