@@ -126,7 +126,7 @@ def findings(t):
 
         with producing(cluster, "team-b", "clicks", 1500, size=10, settings=UNBATCHED):
             first = await_findings(cluster, SMALL_BATCHES)["rows"][0]
-            same((first["user"], first["client"], first["acks"]), ("team-b", "rdkafka", ["all"]), "the costliest client")
+            same((first["user"], first["client"], first["acks"]), ("team-b", "rdkafka", ["all"]), "the first row")
             assert first["software"][0].startswith("confluent-kafka-python"), first
             assert cluster.client("top", "--once").startswith("`team-b` sends")
             own = top(cluster, user="team-a")
@@ -193,7 +193,7 @@ def counts_and_throttles(t):
             def rows():
                 return top(cluster, "--user=team-c")["rows"]
 
-            eventually(lambda: any(row["throttled_seconds_per_s"] > 0 for row in rows()), "it is throttled", every_s=0.5)
+            eventually(lambda: any(row["throttled_seconds_per_s"] > 0 for row in rows()), "throttled", every_s=0.5)
             eventually(is_throttled, "the delay is in its own stage")
             same(latency("--topic=orders")["apis"], [], "the requests for an idle topic")
             same([latency(*flags)["node_ids"] for flags in ([], ["--node=2"])], [[1, 2, 3], [2]], "brokers")

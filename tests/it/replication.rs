@@ -182,8 +182,9 @@ fn an_operator_sees_what_a_dead_broker_leaves() {
     eventually("all that is left is under-replicated", || sum(&cluster, UNDER) == 3.0);
     eventually("both have counted the partition that it led", || sum(&cluster, ELECTED) >= before[0] + 2.0);
     eventually("the controller has timed it", || sum(&cluster, FAILOVERS) > before[1]);
-    let times =
-        [1, 2].map(|id| run(&["latency", "--http", &cluster.broker(id).http, "--since-start"]).done().out);
+    let times = [1, 2].map(|id| {
+        run(&["latency", "--http", &cluster.broker(id).http, "--since-start", "--api=(failover)"]).done().out
+    });
     assert!(times.iter().any(|told| told.contains("(failover)") && told.contains("notice")), "{times:?}");
     let shown = |cluster: &Cluster, command: &[&str]| {
         let shown = run(&[command, &["--bootstrap", &cluster.broker(1).address]].concat());

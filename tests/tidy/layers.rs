@@ -10,7 +10,7 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "base",
         "error escape limits levels time backoff topics pattern capacity rows deadlines awaited unsynced \
-         disk_space latency budget pool connection io",
+         disk_space latency usage budget pool connection io",
     ),
     ("tiered", "objects archive"),
     ("cluster", "security config placement metadata"),

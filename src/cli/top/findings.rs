@@ -10,9 +10,9 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_api::describe_usage::Labels;
 use ringlog_client::consume::keys::FrequentKeys;
 use ringlog_client::kafka::TopicPartition;
+use ringlog_machine::base::usage::Labels;
 use ringlog_machine::cluster::security::Principal;
 use ringlog_server::telemetry::usage::{Amounts, Report, Row, is_named};
 

@@ -8,11 +8,11 @@ use std::io::IsTerminal;
 
 use clap::{Args, ValueEnum};
 
-use ringlog_api::describe_usage::{DescribeUsageRequest, Grouping, Labels, ROWS_MAX};
 use ringlog_client::ConnectArgs;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{CLEAR, print_json, print_raw, warn};
 use ringlog_client::stop::Stop;
+use ringlog_machine::base::usage::{Grouping, Labels, ROWS_MAX, UsageQuery};
 use ringlog_platform::units::duration_ms;
 use survey::{KeyCache, Selection};
 
@@ -87,7 +87,7 @@ impl TopArgs {
             By::Partition => Grouping::Partition,
         });
         let by = by.unwrap_or_else(|| survey::opened_by(&filter));
-        Selection::new(DescribeUsageRequest { by, filter, rows_max: self.limit as usize }, self.node)
+        Selection::new(UsageQuery { by, filter, rows_max: self.limit as usize }, self.node)
     }
 }
 

@@ -6,12 +6,13 @@ use serde_json::{Value, json};
 
 use super::findings::{self, Finding};
 use crate::latency::describe::{call_once, malformed, selected_nodes};
-use ringlog_api::describe_usage::{DescribeUsageRequest, Grouping, Labels, ROWS_MAX};
+use ringlog_api::describe_usage::DescribeUsageRequest;
 use ringlog_client::consume::keys::{FrequentKeys, frequent_keys};
 use ringlog_client::failure::Failure;
 use ringlog_client::kafka::error::{ClientError, Result};
 use ringlog_client::kafka::metadata::partitions_of;
 use ringlog_client::kafka::{Client, TopicPartition};
+use ringlog_machine::base::usage::{Grouping, Labels, ROWS_MAX, UsageQuery};
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_server::telemetry::usage::{Amounts, Report, Row};
 
@@ -23,13 +24,13 @@ const KEYS_WAIT_MS: u64 = 4_000;
 
 /// What a caller wants to see.
 pub(crate) struct Selection {
-    request: DescribeUsageRequest,
+    request: UsageQuery,
     node: Option<i32>,
 }
 
 impl Selection {
-    pub fn new(request: DescribeUsageRequest, node: Option<i32>) -> std::result::Result<Selection, String> {
-        let DescribeUsageRequest { by, filter, .. } = &request;
+    pub fn new(request: UsageQuery, node: Option<i32>) -> std::result::Result<Selection, String> {
+        let UsageQuery { by, filter, .. } = &request;
         let has_clients = matches!(by, Grouping::Client | Grouping::Connection)
             || filter.client.is_some()
             || filter.connection.is_some();
@@ -76,10 +77,12 @@ impl KeyCache {
 
 /// Fails only if no broker responds.
 pub(crate) fn take(client: &mut Client, selection: &Selection, keys: &mut KeyCache) -> Result<Value> {
-    let (nodes, DescribeUsageRequest { by, filter, rows_max }) =
+    let (nodes, UsageQuery { by, filter, rows_max }) =
         (selected_nodes(client, selection.node)?, &selection.request);
-    let request =
-        DescribeUsageRequest { rows_max: ROWS_MAX.min(ROWS_FACTOR * rows_max), ..selection.request.clone() };
+    let request = DescribeUsageRequest(UsageQuery {
+        rows_max: ROWS_MAX.min(ROWS_FACTOR * rows_max),
+        ..selection.request.clone()
+    });
     let (mut brokers, mut errors) = (Vec::new(), Vec::new());
     for (node, result) in client.on_each(&nodes, |client, node| describe(client, node, &request)) {
         match result {

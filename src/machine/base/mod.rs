@@ -19,3 +19,4 @@ pub mod rows;
 pub mod time;
 pub mod topics;
 pub mod unsynced;
+pub mod usage;

@@ -119,8 +119,6 @@ pub struct Conn {
     pub(super) account: Account,
     /// The order of requests and responses, and the limits on both.
     pub machine: RefCell<Connection<Answer>>,
-    /// The client id of the latest request.
-    pub client_id: RefCell<Rc<str>>,
     /// When the unhandled bytes reached the socket.
     arrivals: RefCell<Arrivals>,
     /// When the first of them was read.
@@ -173,7 +171,6 @@ impl Conn {
             quota: ConnectionQuota::default(),
             account: Account::default(),
             machine: RefCell::new(Connection::new(monotonic_ms(), limits)),
-            client_id: RefCell::new("".into()),
             arrivals: RefCell::new(Arrivals::new(monotonic_ns())),
             first_byte_ns: Cell::new(0),
             last_byte_ns: Cell::new(0),
@@ -261,14 +258,6 @@ impl Conn {
         let mut trace = Trace::from_socket(arrived_ns, self.quota.unmuted_ns.get(), self.first_byte_ns.get());
         trace.mark(Stage::Receive, self.last_byte_ns.get());
         trace
-    }
-
-    /// Records the client id of a request.
-    pub fn note_client(&self, client_id: &str) {
-        if **self.client_id.borrow() != *client_id {
-            *self.client_id.borrow_mut() = client_id.into();
-            self.account.on_new_client_id();
-        }
     }
 
     /// Completes a request that has no response.

@@ -132,8 +132,7 @@ fn order(shard: &Rc<Shard>, conn: &Rc<Conn>, frame: &Frame<'_>, reservation: Res
         conn.close(CloseReason::Malformed);
         return shard.memory.release(reservation);
     }
-    conn.note_client(frame.head.client_id.unwrap_or_default());
-    conn.account.on_request(frame.api as u8);
+    conn.account.on_request(frame.api as u8, frame.head.client_id.unwrap_or_default());
     quotas::on_request(shard, conn, frame.api, frame.bytes.len());
     let response = match &frame.produce {
         Some(produce) if produce.acks == 0 => machine::Response::Never,

@@ -136,7 +136,7 @@ fn wait_for_debt(shard: &Rc<Shard>, conn: &Rc<Conn>, request: &[u8]) {
     let head = RequestHead::parse(request).ok();
     match &head {
         Some(head) => bind(shard, conn, head.client_id.unwrap_or_default()),
-        None => bind(shard, conn, &conn.client_id.borrow()),
+        None => bind(shard, conn, &conn.account.client_id.borrow()),
     }
     let delaying = quota::delaying_quota(api, head.map_or(0, |head| head.api_version));
     for key in delaying.into_iter().chain([QuotaKey::RequestPercentage]) {
@@ -152,7 +152,7 @@ fn wait_for_debt(shard: &Rc<Shard>, conn: &Rc<Conn>, request: &[u8]) {
 #[inline]
 pub(super) fn on_request(shard: &Rc<Shard>, conn: &Rc<Conn>, api: ApiId, frame_bytes: usize) {
     if is_active(shard) {
-        bind(shard, conn, &conn.client_id.borrow());
+        bind(shard, conn, &conn.account.client_id.borrow());
         charge(shard, conn, QuotaKey::RequestPercentage, SOCKET_NS);
         if api == ApiId::Produce {
             charge(shard, conn, QuotaKey::ProducerByteRate, frame_bytes as u64);

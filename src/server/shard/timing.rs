@@ -319,7 +319,7 @@ impl Timing {
         let slow = SlowRequest {
             at_ms: wall_ms(),
             api: slot_name(slot.into()).to_owned(),
-            client: format!("{:.CLIENT_ID_KEPT$} {}", conn.client_id.borrow(), conn.peer),
+            client: format!("{:.CLIENT_ID_KEPT$} {}", conn.account.client_id.borrow(), conn.peer),
             user: Some(conn.session.principal().name.to_string()),
             partition: partition.as_deref().map(String::from),
             bytes,

@@ -3,7 +3,7 @@
 use super::connection::Conn;
 use super::timing::Traced;
 use super::{Message, NodeState, Shard};
-use crate::telemetry::usage::{Client, Direction, Ledger, Subject, Traffic};
+use crate::telemetry::usage::{Client, Direction, Ledger, PRODUCE_SLOT, Subject, Traffic};
 use ringlog_api::table::ApiId;
 use ringlog_machine::data_plane::replica::{RecordHandle, TopicView};
 use ringlog_storage::{PartitionKey, batch};
@@ -15,9 +15,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use uuid::Uuid;
 
+const _: () = assert!(PRODUCE_SLOT == ApiId::Produce as u8);
+
 /// What a connection's work is counted under.
 #[derive(Default)]
 pub(super) struct Account {
+    /// That of the latest request.
+    pub client_id: RefCell<Box<str>>,
     /// Made when it is first needed after a change of its names.
     client: RefCell<Option<Arc<Client>>>,
     software: RefCell<Box<str>>,
@@ -27,10 +31,6 @@ pub(super) struct Account {
 }
 
 impl Account {
-    pub fn on_new_client_id(&self) {
-        self.client.take();
-    }
-
     /// Records the names in an ApiVersions request. Old versions have none.
     pub fn set_software(&self, name: &str, version: &str) {
         self.software.replace(format!("{name:.64} {version:.64}").trim().into());
@@ -39,7 +39,11 @@ impl Account {
 
     /// A request keeps the topic of the previous one of its API, until it has its own.
     #[inline]
-    pub fn on_request(&self, slot: u8) {
+    pub fn on_request(&self, slot: u8, client_id: &str) {
+        if **self.client_id.borrow() != *client_id {
+            self.client_id.replace(client_id.into());
+            self.client.take();
+        }
         if self.subject.get().slot != slot {
             self.subject.set(Subject { topic: Uuid::nil(), slot });
         }
@@ -68,7 +72,7 @@ fn count(shard: &Shard, conn: &Conn, add: impl FnOnce(&mut Ledger, &Arc<Client>)
     let mut client = conn.account.client.borrow_mut();
     let client = client.get_or_insert_with(|| {
         let (user, software) = (&conn.session.principal().name, conn.account.software.borrow());
-        Arc::new(Client::new(user, &conn.client_id.borrow(), conn.peer, &software))
+        Arc::new(Client::new(user, &conn.account.client_id.borrow(), conn.peer, &software))
     });
     let mut ledger = shard.requests.usage.borrow_mut();
     if ledger.is_full() {
@@ -114,7 +118,7 @@ pub(super) fn on_accepted<'a>(
 ) {
     count(shard, conn, |ledger, client| {
         for SentBatch { topic, partition, codec_id, traffic, .. } in batches {
-            let subject = Subject { topic: *topic, slot: ApiId::Produce as u8 };
+            let subject = Subject { topic: *topic, slot: PRODUCE_SLOT };
             ledger.count_traffic(
                 client,
                 subject,

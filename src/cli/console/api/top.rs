@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::{ApiError, Params, Result, Route, Session};
 use crate::console::lock;
 use crate::top::survey::{self, KeyCache, Selection};
-use ringlog_api::describe_usage::{DescribeUsageRequest, Labels};
+use ringlog_machine::base::usage::{Labels, UsageQuery};
 
 pub(super) const ROUTES: &[Route] = &[Route::read("top", top)];
 
@@ -28,7 +28,7 @@ fn top(session: &Session, params: &Params) -> Result<Value> {
         }
         None => survey::opened_by(&filter),
     };
-    let selection = Selection::new(DescribeUsageRequest { by, filter, rows_max: ROWS }, None)
-        .map_err(ApiError::invalid)?;
+    let selection =
+        Selection::new(UsageQuery { by, filter, rows_max: ROWS }, None).map_err(ApiError::invalid)?;
     Ok(survey::take(&mut session.client(), &selection, &mut lock(&session.state::<Mutex<KeyCache>>()))?)
 }

@@ -209,7 +209,7 @@ impl Fetch {
 
     /// Every partition of the plan is checked, not only those in the request: a session outlives permissions.
     fn authorize(&self, named: &TopicKey, topic: Option<&TopicView>) -> Result<(), ErrorCode> {
-        let client_id = self.conn.client_id.borrow();
+        let client_id = self.conn.account.client_id.borrow();
         let context = RequestContext {
             api: if self.consumer.exports { ApiId::Export } else { ApiId::Fetch },
             version: self.version,

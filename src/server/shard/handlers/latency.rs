@@ -48,7 +48,7 @@ async fn sample(call: &Call, request: DescribeLatencyRequest) -> Result<Box<RawV
         let mut sample = Sample { past, ..node.latency_sample(&query, slot_name) };
         if query.is_filtered() {
             let window = node.recorder.usage().closed_in(&(query.since_ms.unwrap_or(0)..sample.uptime_ms));
-            sample.apis = window.latencies(query.user.as_deref(), topic);
+            sample.apis = window.latencies(query.user.as_deref(), topic, slot_name);
             sample.apis.retain(|api| query.api.as_ref().is_none_or(|selected| *selected == api.api));
             sample.filtered_ms = Some(window.duration_ms());
         }

@@ -8,6 +8,7 @@ use crate::shard::quotas;
 use crate::telemetry::usage::{Report, TopicName, Viewer};
 use ringlog_api::access::Authorized;
 use ringlog_api::describe_usage::{DescribeUsageRequest, DescribeUsageResponse};
+use ringlog_machine::base::usage::UsageQuery;
 use ringlog_machine::cluster::security::acl::{CLUSTER_NAME, ResourceType};
 use serde_json::value::to_raw_value;
 use std::sync::Arc;
@@ -17,10 +18,10 @@ pub(super) async fn describe(
     request: Authorized<DescribeUsageRequest>,
 ) -> DescribeUsageResponse {
     // Boxed, because every API's task is as large as the largest handler.
-    Box::pin(report(call, request.into_inner())).await
+    Box::pin(report(call, request.into_inner().0)).await
 }
 
-async fn report(call: &Call, request: DescribeUsageRequest) -> DescribeUsageResponse {
+async fn report(call: &Call, request: UsageQuery) -> DescribeUsageResponse {
     let (shard, image) = (&call.shard, call.shard.image());
     let is_tenant = !access::of(call, &image).shows(ResourceType::Cluster, CLUSTER_NAME);
     // A tenant needs no permission, so its requests must not fill the queue that operators and health checks use.

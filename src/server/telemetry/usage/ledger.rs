@@ -5,7 +5,6 @@
 
 use super::amounts::{REQUEST_BYTES, Usage};
 use foldhash::fast::RandomState;
-use ringlog_api::table::ApiId;
 use ringlog_machine::base::latency::Trace;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
@@ -18,6 +17,8 @@ pub(super) const ROWS_MAX: usize = 8_192;
 const PARTITIONS_MAX: usize = 1 << 17;
 /// The bytes that are kept of a name that a client chooses. The protocol allows 32 KiB.
 const NAME_BYTES_MAX: usize = 255;
+/// The index of Produce in the table of APIs.
+pub(crate) const PRODUCE_SLOT: u8 = 0;
 /// The value of a name that a row has lost.
 pub(super) const FOLDED: u64 = 0;
 
@@ -63,7 +64,7 @@ pub(crate) struct Subject {
 
 impl Subject {
     pub fn is_produce(self) -> bool {
-        self.slot == ApiId::Produce as u8
+        self.slot == PRODUCE_SLOT
     }
 }
 

@@ -18,7 +18,7 @@ mod tests;
 mod totals;
 
 pub use amounts::Amounts;
-pub(crate) use ledger::{Client, Direction, Ledger, Subject, Traffic};
+pub(crate) use ledger::{Client, Direction, Ledger, PRODUCE_SLOT, Subject, Traffic};
 pub use report::Report;
 pub(crate) use report::{TopicName, Viewer};
 pub use row::{OTHER, Row, is_named};

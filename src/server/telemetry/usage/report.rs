@@ -4,7 +4,7 @@ use super::amounts::Amounts;
 use super::ledger::{Entry, FOLDED, Key, Ledger, Traffic};
 use super::row::{HIDDEN, OTHER, Row, group, is_named, matches, project, rank};
 use super::store::Window;
-use ringlog_api::describe_usage::{DescribeUsageRequest, Grouping, Labels, ROWS_MAX};
+use ringlog_machine::base::usage::{Grouping, Labels, ROWS_MAX, UsageQuery};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 use uuid::Uuid;
@@ -190,10 +190,10 @@ impl<'a> Named<'a> {
 }
 
 impl Report {
-    pub(crate) fn new(window: &Window, request: &DescribeUsageRequest, viewer: &Viewer<'_>) -> Report {
+    pub(crate) fn new(window: &Window, request: &UsageQuery, viewer: &Viewer<'_>) -> Report {
         let (ledger, window_ms) = (window.merged(viewer.user), window.duration_ms());
         let named = Named::new(&ledger, window_ms.max(1) as f64 / 1e3, viewer);
-        let (DescribeUsageRequest { by, filter, .. }, rows_max) = (request, request.rows_max.min(ROWS_MAX));
+        let (UsageQuery { by, filter, .. }, rows_max) = (request, request.rows_max.min(ROWS_MAX));
         let rows = if *by == Grouping::Partition || filter.partition.is_some() {
             // Each partition has a part for every user and API.
             let parts = named.partitions(filter, false, (4 * rows_max).min(ROWS_MAX));

@@ -2,7 +2,7 @@
 
 use super::amounts::{Amounts, Usage};
 use crate::telemetry::report::Counts;
-use ringlog_api::describe_usage::{Grouping, Labels};
+use ringlog_machine::base::usage::{Grouping, Labels};
 use ringlog_storage::compression::Codec;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

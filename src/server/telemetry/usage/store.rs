@@ -6,7 +6,6 @@ use super::row::OTHER;
 use super::totals::Totals;
 use crate::telemetry::report::ApiReport;
 use crate::telemetry::requests::SECONDS_KEPT_MS;
-use ringlog_api::table::slot_name;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -116,7 +115,12 @@ impl Window {
     }
 
     /// The latencies of a user, a topic or both, by API.
-    pub fn latencies(&self, user: Option<&str>, topic: Option<Uuid>) -> Vec<ApiReport> {
+    pub fn latencies(
+        &self,
+        user: Option<&str>,
+        topic: Option<Uuid>,
+        slot_name: fn(usize) -> &'static str,
+    ) -> Vec<ApiReport> {
         let mut by_slot: BTreeMap<u8, Usage> = BTreeMap::new();
         let rows = self.0.iter().flat_map(|period| period.ledger.rows()).filter(|row| row.is_of(user));
         for Entry { key, value, .. } in rows {

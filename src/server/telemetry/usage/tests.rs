@@ -1,9 +1,10 @@
+//! From ledgers to reports: grouping, what a tenant sees, and the bounds.
+
 use super::ledger::ROWS_MAX;
 use super::*;
 use proptest::prelude::*;
-use ringlog_api::describe_usage::{DescribeUsageRequest, Grouping, Labels};
-use ringlog_api::table::ApiId;
 use ringlog_machine::base::latency::{Stage, Trace};
+use ringlog_machine::base::usage::{Grouping, Labels, UsageQuery};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -16,7 +17,7 @@ fn client(user: &str, id: &str, connection: u32) -> Arc<Client> {
 
 /// One request of 2 ms, with a batch of ten records.
 fn produce(ledger: &mut Ledger, client: &Arc<Client>, topic: u128, partition: usize, bytes: u64) {
-    let subject = Subject { topic: Uuid::from_u128(topic), slot: ApiId::Produce as u8 };
+    let subject = Subject { topic: Uuid::from_u128(topic), slot: PRODUCE_SLOT };
     let batch = (Direction::In { acks: -1, codec_id: 4 }, Traffic { requests: 1, records: 10, bytes });
     ledger.count_traffic(client, subject, (partition, PARTITIONS), batch);
     let mut trace = Trace::new(0);
@@ -41,7 +42,7 @@ fn report(store: &Store, user: Option<&str>, by: Grouping, filter: Labels, rows_
         u128::MAX => TopicName::Deleted,
         number => TopicName::Visible { name: format!("t{number}"), partitions: PARTITIONS },
     };
-    let request = DescribeUsageRequest { by, filter, rows_max };
+    let request = UsageQuery { by, filter, rows_max };
     let report = Report::new(&store.latest(), &request, &Viewer { user, topic: &topic });
     Report::parse(&serde_json::to_string(&report).unwrap()).unwrap()
 }
@@ -148,7 +149,7 @@ fn a_user_with_many_client_ids_keeps_its_traffic_in_the_evidence() {
 #[test]
 fn partitions_without_room_are_one_row() {
     let (mut ledger, client) = (Ledger::default(), client("a", "x", 1));
-    let subject = Subject { topic: Uuid::from_u128(3), slot: ApiId::Produce as u8 };
+    let subject = Subject { topic: Uuid::from_u128(3), slot: PRODUCE_SLOT };
     let batch = (Direction::In { acks: 1, codec_id: 0 }, Traffic { requests: 1, records: 1, bytes: 7 });
     ledger.count_traffic(&client, subject, (0, 1 << 20), batch);
     produce(&mut ledger, &client, 1, 2, 100);
@@ -160,7 +161,7 @@ fn partitions_without_room_are_one_row() {
 fn consecutive_polls_get_the_latencies_of_a_period_once() {
     let store = two_tenants();
     let count = |range, user, topic: Option<u128>| -> u64 {
-        let apis = store.closed_in(&range).latencies(user, topic.map(Uuid::from_u128));
+        let apis = store.closed_in(&range).latencies(user, topic.map(Uuid::from_u128), |_| "Produce");
         apis.iter().map(|api| api.total.count()).sum()
     };
     assert_eq!([0..1_010, 1_010..1_011, 1_011..2_000].map(|range| count(range, Some("b"), None)), [0, 2, 0]);
