@@ -6,7 +6,7 @@ use kafka_protocol::messages::*;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::client::Client;
-use ringlog_tests::requests::{Resource, create_topic, topic};
+use ringlog_tests::requests::{Resource, create_topic, record, topic};
 use ringlog_tests::sasl;
 use ringlog_tests::small_disk::with_small_disk;
 use serde_json::{Value, json};
@@ -140,4 +140,72 @@ fn a_full_disk_stops_neither_admin_requests_nor_their_lines() {
         assert_eq!(broker.metric("ringlog_audit_dropped_lines_total"), 0.0);
         broker.kill();
     });
+}
+
+#[test]
+fn the_uses_of_audited_topics_and_resets_are_recorded() {
+    let (data, backup) = (folder(), folder());
+    let broker = Start::new(data.path()).set("ringlog.audit.topics", "secret-*").ready();
+    let mut client = broker.client();
+    for topic in ["secret-a", "open"] {
+        client.create_topic(topic, 2, &[]);
+        (0..5).for_each(|_| assert_eq!(client.produce(topic, 1, record(b"x")).0, 0));
+    }
+    let (producer_id, url) = (client.producer_id().0, format!("file://{}/b", backup.path().display()));
+    for line in [
+        "consume open --exit-at-end",
+        "consume secret-a --partition 1 --from 2 --exit-at-end",
+        "search secret-a --key none",
+        "group config set queue share.auto.offset.reset=earliest",
+        "consume secret-a --share-group queue --count 5",
+        &format!("backup create {url}"),
+    ] {
+        let _ = broker.cli(&line.split(' ').collect::<Vec<_>>()).done();
+    }
+    client.find_coordinator("g");
+    let reset = crate::cluster::commit("g", 3);
+    client.create_topic("t", 1, &[]);
+    assert_eq!(client.call(&reset, 7).topics[0].partitions[0].error_code, 0);
+    let expected = [
+        "Export READ secret-a 1:0-4",
+        "Fetch READ secret-a 1:2-4",
+        "OffsetCommit COMMIT t g 0:3-3",
+        "Produce WRITE secret-a 1:0-4",
+        "SearchRecords SEARCH secret-a 1:0-4",
+        "ShareFetch READ secret-a 1:0-4",
+    ];
+    let first_uses = || lines(data.path(), "records").iter().filter(|it| it["event"] == "first_use").count();
+    eventually("every first use is written", || first_uses() >= expected.len());
+    broker.stop();
+    // An hour can end during the test, so the lines of a use are merged.
+    let mut found = std::collections::BTreeMap::new();
+    for line in lines(data.path(), "records").iter().filter(|line| line["event"] == "use") {
+        let names = ["api", "operation", "topic", "group"].map(|key| line[key].as_str());
+        for it in line["offsets"].as_array().unwrap() {
+            let key =
+                format!("{} {}", names.into_iter().flatten().collect::<Vec<_>>().join(" "), it["partition"]);
+            let [first, last] = ["first", "last"].map(|end| it[end].as_i64().unwrap());
+            let range = found.entry(key).or_insert((first, last));
+            *range = (first.min(range.0), last.max(range.1));
+        }
+    }
+    assert_eq!(
+        Vec::from_iter(found.iter().map(|(key, (first, last))| format!("{key}:{first}-{last}"))),
+        expected
+    );
+    assert_eq!(count(data.path(), &json!({"event": "producer_id", "producer_id": producer_id})), 1);
+}
+
+#[test]
+fn a_list_of_audited_topics_that_would_audit_nothing_is_refused() {
+    let data = folder();
+    for (topics, enable, cause) in
+        [(".*", "auto", "prefix"), ("a|b", "auto", "prefix"), ("a", "false", "no effect")]
+    {
+        let settings = [format!("ringlog.audit.topics={topics}"), format!("ringlog.audit.enable={enable}")];
+        let start =
+            ["start", "--listen=127.0.0.1:0", "--http=off", "--data-dir", data.path().to_str().unwrap()];
+        let ran = run(&[&start[..], &["--set", &settings[0], "--set", &settings[1]]].concat());
+        assert!(ran.status != Some(0) && ran.err.contains(cause), "{}", ran.err);
+    }
 }

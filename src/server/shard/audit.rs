@@ -12,7 +12,7 @@ use ringlog_machine::cluster::security::Groups;
 use ringlog_machine::cluster::security::authorizer::{Action, Match};
 use std::net::{IpAddr, SocketAddr};
 
-fn client(session: &Session, address: IpAddr, client_id: Option<&str>) -> Client {
+pub(super) fn client(session: &Session, address: IpAddr, client_id: Option<&str>) -> Client {
     Client {
         principal: clip(&session.principal().to_string()),
         address: address.to_canonical(),
@@ -34,6 +34,18 @@ pub(super) async fn admin(call: &Call, steps: &dyn Steps) {
     steps.visit_audit_items(&mut |item| event.add_item(item));
     // The channel closes when the write has ended.
     let _ = security.audit.admin(wall_ms(), &event).await;
+}
+
+/// Records which user has got a producer id.
+pub(super) fn producer_id(call: &Call, producer_id: i64, transactional_id: Option<&str>) {
+    let audit = &call.shard.security().audit;
+    if audit.is_enabled(|| !access::is_off(&call.shard)) {
+        let client = client(&call.session, call.client_address, call.client_id.as_deref());
+        audit.access(
+            wall_ms(),
+            AccessEvent::ProducerId { client, producer_id, transactional_id: transactional_id.map(clip) },
+        );
+    }
 }
 
 /// Records a login. `user` is the name that the client claims, and the error is the reason for a failure.

@@ -16,7 +16,7 @@ pub(super) use subscriber::notify;
 use super::connection::Conn;
 use super::memory::Held;
 use super::timing::{self, Traced};
-use super::{ById, Shard, usage};
+use super::{ById, Shard, usage, uses};
 use crate::runtime::task;
 use ringlog_api::context::RequestContext;
 use ringlog_api::table::ApiId;
@@ -352,7 +352,8 @@ impl Fetch {
     fn count_records(&self, api: ApiId, parts: &[PartitionFetch], reads: &[PartitionRead]) -> Uuid {
         let mut with_records = parts.iter().filter(|part| reads[part.index].bytes > 0);
         let count = with_records.clone().fold(0, |count, part| {
-            let records = &reads[part.index].records;
+            let PartitionRead { records, end_offset, .. } = &reads[part.index];
+            uses::on_read(&self.shard, &self.conn, (api, part.key), part.params.fetch_offset, *end_offset);
             usage::on_fetched(&self.shard, &self.conn, (api as u8, part.key), records, self.crosses_racks);
             count + 1
         });

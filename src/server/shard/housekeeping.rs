@@ -1,7 +1,7 @@
 //! The shard's periodic work, and its shutdown.
 
 use super::timing::{self, Doing};
-use super::{Shard, cleaner, clients, disk_share, effects, key_index, peers, scrub, storage_io};
+use super::{Shard, cleaner, clients, disk_share, effects, key_index, peers, scrub, storage_io, uses};
 use crate::clock::monotonic_ms;
 use ringlog_storage::background;
 
@@ -60,6 +60,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
             peers::losses::publish(&shard, now_ms);
             task::spawn(publish_lags(Rc::clone(&shard), now_ms));
             shard.timing.publish();
+            uses::flush(&shard);
         }
         timing::check_stall(&shard, Doing::Upkeep, began_ns);
 

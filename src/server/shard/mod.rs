@@ -30,7 +30,7 @@
 //! | `memory`, `backlog_cache`, `disk_share` | the memory budget; resizes the backlog cache; the shard's share of the free disk space |
 //! | `timers`, `housekeeping` | timeouts; ticks, idle connections and shutdown |
 //! | `timing`, `thread_usage`, `sample`, `state_changes` | latencies and stalls; `/metrics`; the state-change log |
-//! | `usage` | counts what each client and topic costs |
+//! | `usage`, `uses` | counts what each client and topic costs; collects the uses of audited topics |
 //! | `health` | whether the broker is live, ready, synced and stable |
 
 mod access;
@@ -79,6 +79,7 @@ mod timing;
 mod transactions;
 pub(crate) mod upload_reads;
 pub(crate) mod usage;
+mod uses;
 pub mod watch;
 
 pub(crate) use clients::accept;
@@ -169,6 +170,7 @@ struct Requests {
     recently_fenced: RefCell<RecentlyFenced>,
     errors: ErrorCounts,
     usage: RefCell<Ledger>,
+    uses: uses::Uses,
     /// Large Metadata responses are built one at a time, which leaves the other worker threads to producers.
     metadata_worker: Semaphore,
     /// The same for the usage reports of tenants.
@@ -204,6 +206,7 @@ pub(crate) async fn serve(shard: Shard, image: Arc<Image>, ready: std::sync::mps
         task::yield_if_needed().await;
     }
     let is_written = housekeeping::stop(&shard).await;
+    uses::flush(&shard);
     key_index::stop(&shard);
     crate::runtime::blocking::finish().await;
     shard.pulse().leave();
@@ -229,6 +232,7 @@ impl Shard {
             recently_fenced: RefCell::new(RecentlyFenced::new(monotonic_ms(), wall_ms(), session_ms, image)),
             errors: ErrorCounts::default(),
             usage: RefCell::default(),
+            uses: uses::Uses::default(),
             metadata_worker: Semaphore::new(1),
             usage_worker: Semaphore::new(1),
             access: access::ShardAccess::default(),

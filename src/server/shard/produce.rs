@@ -8,14 +8,16 @@ use super::access::{self, TopicGate};
 use super::connection::{Conn, Response};
 use super::timing::{self, AppendTimes, Traced};
 use super::usage::{self, SentBatch};
-use super::{Shard, quotas, transactions};
+use super::{Shard, quotas, transactions, uses};
 use crate::logging;
 use crate::runtime::perturb::{Rule, Step, pause, undone};
 use crate::runtime::task::begin_later;
+use crate::security::audit;
 use bytes::{Bytes, BytesMut};
 use forward::SharedProduce;
 use ringlog_api::context::RequestContext;
 use ringlog_api::leaders::Leaders;
+use ringlog_api::table::ApiId;
 use ringlog_api::transactions::mark_abortable;
 use ringlog_machine::base::budget::Reservation;
 use ringlog_machine::base::connection::{CloseReason, RequestId};
@@ -83,6 +85,8 @@ pub struct Produce {
     /// In the order of the request. A partition without a result has a placeholder.
     results: RefCell<Vec<PartitionResult>>,
     batches: RefCell<SmallVec<[SentBatch; 1]>>,
+    /// Set if a topic is audited.
+    audited_as: OnceCell<Rc<audit::Client>>,
     /// The partitions without a result that were not forwarded.
     missing: Cell<usize>,
     /// When the last of them had been copied into its log. The machine knows only when the copy began.
@@ -159,6 +163,7 @@ pub(super) fn start(
         topics: RefCell::new(SmallVec::with_capacity(request.topics().len())),
         results: RefCell::new(Vec::with_capacity(partitions)),
         batches: RefCell::new(SmallVec::with_capacity(partitions)),
+        audited_as: OnceCell::new(),
         // One more until all have begun, so that a request without partitions gets a response too.
         missing: Cell::new(partitions + 1),
         appended_ns: Cell::new(0),
@@ -189,6 +194,10 @@ pub(super) fn start(
                 view.as_ref().filter(|_| authorized.is_ok()).map_or(Uuid::nil(), |it| it.id),
             );
         }
+        let is_audited = view.as_ref().is_some_and(|view| uses::is_audited(shard, &view.name));
+        if is_audited {
+            produce.audited_as.get_or_init(|| uses::client(conn));
+        }
         produce.topics.borrow_mut().push((Label::new(&topic.topic, view.as_deref()), topic.partitions.len()));
         let mut upcoming =
             view.as_deref().filter(|_| shard.store().wants_prefetch()).map(|view| (view, topic.partitions));
@@ -205,7 +214,12 @@ pub(super) fn start(
                 route(shard, now, (&topic.topic, view.as_deref()), partition.index, partition.records)
             });
             if let (Ok((.., bytes)), Some(view)) = (&routed, &view) {
-                produce.batches.borrow_mut().extend(SentBatch::new(index, (view, partition.index), bytes));
+                produce.batches.borrow_mut().extend(SentBatch::new(
+                    index,
+                    is_audited,
+                    (view, partition.index),
+                    bytes,
+                ));
             }
             match routed {
                 Err(error) => complete(shard, part(), Err(error)),
@@ -411,6 +425,7 @@ impl Produce {
             shard.requests.errors.count(guard::PRODUCE, ErrorCode(result.error_code));
             error = error.or(Some(ErrorCode(result.error_code)).filter(|code| code.is_error()));
         }
+        self.audit(shard);
         let Some(conn) = self.conn.upgrade() else { return };
         traced.has_error = error.is_some();
         self.count_usage(shard, &conn);
@@ -438,6 +453,18 @@ impl Produce {
                 logging::info!(client = %conn.peer, reason, %error, "closing client connection");
                 conn.close(CloseReason::SilentRequestFailed);
             }
+        }
+    }
+
+    /// A batch with an error may have been written too, at an offset that is not known here.
+    #[inline]
+    fn audit(&self, shard: &Shard) {
+        let Some(client) = self.audited_as.get() else { return };
+        for batch in self.batches.borrow().iter().filter(|batch| batch.is_audited) {
+            let result = &self.results.borrow()[batch.index];
+            let offsets =
+                (!ErrorCode(result.error_code).is_error()).then(|| batch.offsets(result.base_offset));
+            uses::record(shard, client, (ApiId::Produce, batch.key()), offsets);
         }
     }
 

@@ -14,7 +14,7 @@ use super::connection::{Conn, Response};
 use super::handlers::Call;
 use super::host::{RequestToken, ShardHost};
 use super::memory::Held;
-use super::{Shard, quotas, usage};
+use super::{Shard, quotas, usage, uses};
 use crate::runtime::join::all;
 use futures_lite::future::zip;
 use kafka_protocol::messages::{
@@ -92,6 +92,9 @@ async fn try_fetch(call: &Call, request: ShareFetchRequest) -> Result<ShareFetch
     for delivery in deliveries.iter().filter(|delivery| !delivery.records.is_empty()) {
         usage::on_fetched(shard, &client.conn, (call.api as u8, delivery.key), &delivery.records, false);
         call.topic.set(delivery.key.topic);
+        for offsets in delivery.acquired.iter().map(|acquired| &acquired.offsets) {
+            uses::on_read(shard, &client.conn, (call.api, delivery.key), offsets.start, offsets.end);
+        }
     }
     quotas::charge_fetch(shard, &client.conn, deliveries.iter().map(Delivery::bytes).sum());
     let partitions = Partitions::new(&session.entered, acks, deliveries);

@@ -24,6 +24,8 @@ pub(super) struct Account {
     pub client_id: RefCell<Box<str>>,
     /// Made when it is first needed after a change of its names.
     client: RefCell<Option<Arc<Client>>>,
+    /// The same for the audit log.
+    pub audited_as: RefCell<Option<Rc<crate::security::audit::Client>>>,
     software: RefCell<Box<str>>,
     /// That of the latest request. Time and throttles are counted for it.
     subject: Cell<Subject>,
@@ -43,6 +45,7 @@ impl Account {
         if **self.client_id.borrow() != *client_id {
             self.client_id.replace(client_id.into());
             self.client.take();
+            self.audited_as.take();
         }
         if self.subject.get().slot != slot {
             self.subject.set(Subject { topic: Uuid::nil(), slot });
@@ -87,6 +90,7 @@ fn count(shard: &Shard, conn: &Conn, add: impl FnOnce(&mut Ledger, &Arc<Client>)
 pub(super) struct SentBatch {
     /// Its index in the request.
     pub index: usize,
+    pub is_audited: bool,
     topic: Uuid,
     /// Its partition, and the number of its topic's partitions.
     partition: (usize, usize),
@@ -96,16 +100,31 @@ pub(super) struct SentBatch {
 
 impl SentBatch {
     #[inline]
-    pub fn new(index: usize, (topic, partition): (&TopicView, i32), bytes: &[u8]) -> Option<SentBatch> {
+    pub fn new(
+        index: usize,
+        is_audited: bool,
+        (topic, partition): (&TopicView, i32),
+        bytes: &[u8],
+    ) -> Option<SentBatch> {
         let info = batch::peek(bytes).ok()?;
         let records = u64::try_from(info.record_count).ok()?;
         Some(SentBatch {
             index,
+            is_audited,
             topic: topic.id,
             partition: (usize::try_from(partition).ok()?, topic.places.len()),
             codec_id: info.attributes.codec_id(),
             traffic: Traffic { requests: 1, records, bytes: bytes.len() as u64 },
         })
+    }
+
+    pub fn key(&self) -> PartitionKey {
+        PartitionKey { topic: self.topic, partition: self.partition.0 as i32 }
+    }
+
+    /// Its first and last offset, once it has been appended at `base_offset`.
+    pub fn offsets(&self, base_offset: i64) -> (i64, i64) {
+        (base_offset, base_offset.saturating_add_unsigned(self.traffic.records.saturating_sub(1)))
     }
 }
 

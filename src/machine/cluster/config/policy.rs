@@ -97,6 +97,12 @@ impl fmt::Display for Protection<'_> {
     }
 }
 
+/// Whether an entry of a list of topics covers a topic. It is a name, or a prefix followed by `*`.
+#[inline]
+pub(super) fn covers(entry: &str, topic: &str) -> bool {
+    entry.strip_suffix('*').map_or(entry == topic, |prefix| topic.starts_with(prefix))
+}
+
 /// A topic's protection under these values of [`PROTECTED_TOPICS`] and [`UNPROTECTED_TOPICS`].
 #[must_use]
 pub fn protection<'a>(
@@ -104,8 +110,7 @@ pub fn protection<'a>(
     lifted: Option<&str>,
     topic: &str,
 ) -> Option<Protection<'a>> {
-    let covers =
-        |entry: &str| entry.strip_suffix('*').map_or(entry == topic, |prefix| topic.starts_with(prefix));
+    let covers = |entry: &str| covers(entry, topic);
     if split_list(lifted.unwrap_or_default()).any(covers) {
         None
     } else if topic == SCHEMAS_TOPIC {

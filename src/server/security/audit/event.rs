@@ -11,8 +11,8 @@ use std::net::IpAddr;
 const TEXT_BYTES_MAX: usize = 256;
 /// The items of an admin request beyond this size are only counted. It has room for 10,000 ACLs.
 pub(super) const ITEMS_BYTES_MAX: usize = 6 << 20;
-/// The most distinct events per interval, for each of successful logins, failed logins and denials. So a flood of one kind
-/// does not displace the others.
+/// The most distinct events per interval, for each of successful logins, failed logins, denials and producer ids. So a flood
+/// of one kind does not displace the others.
 pub(super) const DISTINCT_MAX: usize = 1_024;
 
 /// A text of a client, shortened to the limit.
@@ -146,11 +146,19 @@ pub(crate) enum AccessEvent {
         #[serde(skip_serializing_if = "Option::is_none")]
         reason: Option<&'static str>,
     },
+    /// It ties the batches of an idempotent producer to a user.
+    ProducerId {
+        #[serde(flatten)]
+        client: Client,
+        producer_id: i64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        transactional_id: Option<String>,
+    },
 }
 
 /// The time of the first occurrence and the count of each event in an interval, by kind.
 #[derive(Debug, Default)]
-pub(super) struct Aggregates([HashMap<AccessEvent, (i64, u64)>; 3]);
+pub(super) struct Aggregates([HashMap<AccessEvent, (i64, u64)>; 4]);
 
 impl Aggregates {
     /// Returns false if there is no room for the event.
@@ -158,6 +166,7 @@ impl Aggregates {
         let events = &mut self.0[match event {
             AccessEvent::Login { result, .. } => result as usize,
             AccessEvent::Denial { .. } => 2,
+            AccessEvent::ProducerId { .. } => 3,
         }];
         let has_room = events.len() < DISTINCT_MAX || events.contains_key(&event);
         if has_room {

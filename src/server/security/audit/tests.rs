@@ -8,11 +8,12 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 fn series(dir: &Path, name: &'static str, file_bytes: u64) -> Series {
-    Series::new(dir, name, &AuditConfig { is_enabled: Some(true), file_bytes, files: 3 })
+    Series::new(dir, name, &AuditConfig { is_enabled: Some(true), file_bytes, files: 3, topics: Vec::new() })
 }
 
 fn log(dir: &Path) -> (AuditLog, Arc<SecurityMetrics>) {
-    let files = (series(dir, "admin", 1 << 20), series(dir, "access", 1 << 20));
+    let [admin, access, records] = ["admin", "access", "records"].map(|name| series(dir, name, 1 << 20));
+    let files = Files { admin, access, records };
     let metrics = Arc::<SecurityMetrics>::default();
     (AuditLog::over(files, true, 7, Arc::clone(&metrics)), metrics)
 }

@@ -2,6 +2,7 @@
 
 use super::groups::{call_group, call_groups};
 use super::{Call, MISMATCH};
+use crate::shard::uses;
 use crate::shard::{access, transactions};
 use kafka_protocol::messages::*;
 use kafka_protocol::messages::{
@@ -11,6 +12,7 @@ use ringlog_api::access::Authorized;
 use ringlog_api::{Api, offset_commit, offset_delete, offset_fetch, txn_offset_commit};
 use ringlog_machine::coordinators::group::{Reply, Request};
 use ringlog_machine::coordinators::membership::GroupReply;
+use ringlog_machine::coordinators::membership::GroupRequest;
 
 pub(super) async fn offset_commit(
     call: &Call,
@@ -19,10 +21,11 @@ pub(super) async fn offset_commit(
     let ids: Vec<_> = request.topics.iter().map(|topic| topic.topic_id).collect();
     let (commit, plan) = offset_commit::plan(call.version, &request.into_inner(), &call.shard.image());
     let Some(commit) = commit else { return offset_commit::reply_with_ids(plan, &ids, None) };
-    let group = commit.group.clone();
+    let (group, audited) = (commit.group.clone(), uses::audited_commit(&call.shard, &commit));
     let Reply::Commit(reply) = call_group(call, &group, Request::Commit(commit)).await else {
         unreachable!("{MISMATCH}")
     };
+    audited.iter().for_each(|commit| uses::on_commit(call, commit, &reply));
     offset_commit::reply_with_ids(plan, &ids, Some(&reply))
 }
 
@@ -37,7 +40,10 @@ pub(super) async fn txn_offset_commit(
             Ok(planned) => planned,
             Err(refused) => return refused,
         };
+    let GroupRequest::CommitInTransaction(offsets, ..) = &commit else { unreachable!("{MISMATCH}") };
+    let audited = uses::audited_commit(&call.shard, offsets);
     let Reply::Commit(reply) = call_group(call, &group, commit).await else { unreachable!("{MISMATCH}") };
+    audited.iter().for_each(|commit| uses::on_commit(call, commit, &reply));
     if let Some(reason) = txn_offset_commit::limit_reason(&reply) {
         transactions::log_limit(&id, &reason);
     }

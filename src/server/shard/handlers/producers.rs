@@ -4,7 +4,7 @@ use super::{Call, transactions};
 use crate::logging;
 use crate::runtime::signal::Signal;
 use crate::runtime::task;
-use crate::shard::{Shard, controller};
+use crate::shard::{Shard, audit, controller};
 use kafka_protocol::messages::*;
 use ringlog_api::access::Authorized;
 use ringlog_api::init_producer_id;
@@ -32,12 +32,14 @@ pub(super) async fn init_producer_id(
 ) -> InitProducerIdResponse {
     if let Some(id) = &request.transactional_id {
         let result = transactions::coordinate(call, init_producer_id::plan_transactional(id, &request)).await;
+        result.iter().for_each(|producer| audit::producer_id(call, producer.id, Some(id)));
         return init_producer_id::respond(call.version, result);
     }
     let producer_id = match init_producer_id::plan(&request) {
         Ok(()) => producer_id(&call.shard).await,
         Err(error) => Err(error),
     };
+    producer_id.iter().for_each(|id| audit::producer_id(call, *id, None));
     init_producer_id::reply(producer_id)
 }
 

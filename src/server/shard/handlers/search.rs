@@ -8,7 +8,7 @@ use crate::runtime::task;
 use crate::search::{Deadline, Slot};
 use crate::shard::connection::{self, Conn};
 use crate::shard::search::{self, Search};
-use crate::shard::{Shard, access, quotas};
+use crate::shard::{Shard, access, quotas, uses};
 use futures_lite::FutureExt;
 use ringlog_api::access::Authorized;
 use ringlog_api::search_records::{SearchRecordsRequest, SearchRecordsResponse};
@@ -50,6 +50,7 @@ async fn respond(call: &Call, request: Request) -> Result<(), ApiError> {
     let (matcher, mut slot) = compile(shard, slot, &request.conditions).await?;
     let (deadline, request_bytes) =
         (Deadline::after(REQUEST_MS_MAX), quotas::fetch_bytes_max(shard, &conn) as u64);
+    let start = request.offsets.start;
     let search = Search { request, matcher: Some(matcher), request_bytes, deadline: Arc::clone(&deadline) };
     let owner = shard.replicas().view().shard_of(&key);
     let scan = shard.call(owner, move |owner, sender| {
@@ -65,6 +66,7 @@ async fn respond(call: &Call, request: Request) -> Result<(), ApiError> {
     let ((result, bytes_read), _slot) = cancel.or(scan).await;
     let throttle_ms = quotas::charge_fetch(shard, &conn, bytes_read as usize);
     let (response, correlation_id) = (Response { throttle_ms, ..result? }, call.correlation_id);
+    uses::on_read(shard, &conn, (call.api, key), start, response.next_offset);
     report_gaps(shard, &key, &response.gaps);
     let is_empty = response.matches.is_empty() && response.gaps.is_empty();
     let encode = move || SearchRecordsResponse(Ok(response)).frame(correlation_id);

@@ -308,4 +308,15 @@ pub struct AuditConfig {
     pub file_bytes: u64,
     /// `ringlog.audit.files`.
     pub files: usize,
+    /// `ringlog.audit.topics`.
+    pub topics: Vec<String>,
+}
+
+impl AuditConfig {
+    /// Whether the reads, writes and searches of a topic are recorded.
+    #[inline]
+    #[must_use]
+    pub fn covers(&self, topic: &str) -> bool {
+        self.topics.iter().any(|entry| super::policy::covers(entry, topic))
+    }
 }

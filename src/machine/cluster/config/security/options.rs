@@ -136,5 +136,6 @@ pub const SECURITY_OPTIONS: &[OptionDef] = &[
     new("ringlog.audit.enable", String, "auto", "With auto, the audit log is written while a listener has SASL or asks for client certificates, or ACLs are not off.")
         .one_of(&["auto", "true", "false"]),
     new("ringlog.audit.file.bytes", Long, "8388608", "Size of one audit file.").unit(Bytes).at_least(4096),
-    new("ringlog.audit.files", Int, "16", "Number of files that are kept of admin requests, and of logins and denials.").at_least(2),
+    new("ringlog.audit.files", Int, "16", "Number of files that are kept of each series.").at_least(2),
+    new("ringlog.audit.topics", List, "", "Topics whose reads, writes and searches the audit log records: names, or prefixes followed by *."),
 ];

@@ -67,6 +67,7 @@ impl SecurityConfig {
                 is_enabled: parse_bool(scope.text("ringlog.audit.enable")),
                 file_bytes: scope.number("ringlog.audit.file.bytes"),
                 files: scope.number("ringlog.audit.files") as usize,
+                topics: audited_topics(&scope).map_err(|error| errors.push(error)).unwrap_or_default(),
             },
             bootstrap_user_file: scope.find("ringlog.bootstrap.user.file").map(|(_, path)| path.into()),
             login_timeout_ms: scope.number("ringlog.login.timeout.ms"),
@@ -205,6 +206,25 @@ fn quota_windows(scope: &Scope<'_>) -> Windows {
         clients: window("quota.window.num", "quota.window.size.seconds"),
         mutations: window("controller.quota.window.num", "controller.quota.window.size.seconds"),
     }
+}
+
+/// An entry that can match no topic, such as a regular expression, would leave topics unaudited without notice.
+fn audited_topics(scope: &Scope<'_>) -> Result<Vec<String>, Invalid> {
+    const SETTING: &str = "ringlog.audit.topics";
+    let entry = |entry: &str| {
+        let name = entry.strip_suffix('*').unwrap_or(entry);
+        if name == "." || !name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it)) {
+            let reason = format!(
+                "`{entry}` is neither a topic nor a prefix followed by *; * alone selects all topics"
+            );
+            return Err(Invalid::new(SETTING, reason));
+        }
+        if parse_bool(scope.text("ringlog.audit.enable")) == Some(false) {
+            return Err(Invalid::new(SETTING, "it has no effect with ringlog.audit.enable=false"));
+        }
+        Ok(entry.to_owned())
+    };
+    crate::cluster::config::split_list(scope.text(SETTING)).map(entry).collect()
 }
 
 fn super_users(scope: &Scope<'_>) -> Result<Vec<String>, Invalid> {

@@ -161,6 +161,8 @@ pub struct PartitionRead {
     pub preferred_replica: Option<i32>,
     /// The records.
     pub records: Vec<RecordHandle>,
+    /// The offset after them, once they are read.
+    pub end_offset: i64,
     /// Where they are.
     pub tier: Tier,
     /// The records, if they must still be read.
@@ -192,6 +194,7 @@ impl PartitionRead {
             diverging_epoch: None,
             preferred_replica: None,
             records: Vec::new(),
+            end_offset: -1,
             tier: Tier::Local,
             from_file: None,
             bytes: 0,
@@ -251,6 +254,7 @@ impl PartitionRead {
 
     /// Leaves out empty batches. If that leaves no records, the read continues at `end_offset`.
     pub(super) fn trim(&mut self, is_compacted: bool, end_offset: i64) {
+        self.end_offset = end_offset;
         if is_compacted {
             self.records = resume::trim(&self.records);
             self.bytes = self.records.iter().map(|handle| handle.as_bytes().len()).sum();

@@ -29,7 +29,7 @@ function stageBar(stages) {
 
 /** @param {{ request: { stages_us: [string, number][] } }} row */
 function requestStages({ request }) {
-  const stages = request.stages_us.filter(([name]) => name !== 'wait').map(([name, us]) => ({ name, us }));
+  const stages = request.stages_us.filter(([name]) => !['wait', 'throttle'].includes(name)).map(([name, us]) => ({ name, us }));
   return h('div', { class: 'request-stages' }, stageBar(stages), longestFirst(stages)[0]?.name);
 }
 

@@ -13,7 +13,7 @@ const EVENTS = {
   raft_snapshots: 'metadata snapshot',
 };
 
-const STAGES = ['throttle', 'socket', 'receive', 'queue', 'forward', 'append', 'drive', 'log', 'sync', 'replicate', 'read', 'work', 'answer', 'send', 'notice'];
+const STAGES = ['socket', 'receive', 'queue', 'forward', 'append', 'drive', 'log', 'sync', 'replicate', 'read', 'work', 'answer', 'send', 'notice'];
 
 /** @type {(a: string, b: string) => number} */
 export const inPipelineOrder = (a, b) => STAGES.indexOf(a) - STAGES.indexOf(b);
