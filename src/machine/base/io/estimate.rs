@@ -43,7 +43,8 @@ impl Estimate {
         if limited.is_some_and(|rate| average.appended >= REACHED * rate) {
             self.observed = are_full.then_some(average.appended);
         } else if let Some(used) = used.filter(|_| are_full && are_own_writes) {
-            self.observed = Some(average.appended / used.min(1.0));
+            // Full windows turn a queue into a lower rate, so this load stops where queueing begins.
+            self.observed = Some(average.appended / (used / NEAR).min(1.0));
         }
     }
 
@@ -97,7 +98,8 @@ mod tests {
     #[test]
     fn full_windows_show_the_rate_of_a_drive_that_waits_for_a_slower_one() {
         for (appended, written_bytes, full, expected) in [
-            (18.0, 36.0, 6.0, 20.0),
+            (18.0, 36.0, 6.0, 18.0),
+            (15.0, 30.0, 6.0, 17.0),
             (18.0, 36.0, 0.0, 36.0),
             (10.0, 20.0, 6.0, 36.0),
             (6.0, 36.0, 6.0, 36.0),
