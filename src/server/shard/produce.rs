@@ -443,8 +443,8 @@ impl Produce {
             let response = self.encode(shard, &conn);
             return conn.complete(self.id, Response::Bytes(response), traced);
         }
-        shard.timing.note_answered(&conn, &traced, &mut shard.counters().times.tally());
-        usage::on_answered(shard, &conn, &traced);
+        shard.timing.note_answered(&conn, &traced, 1);
+        usage::on_answered(shard, &conn, &traced, 1);
         match error.filter(|_| !undone(Rule::SilentFailureCloses)) {
             None => conn.complete_silent(self.id),
             Some(_) if conn.is_closed() => {}

@@ -12,7 +12,7 @@ use crate::shard::connection::Conn;
 use crate::telemetry::counters::ShardCounters;
 use crate::telemetry::io::SLOW_REQUEST_MS;
 use crate::telemetry::report::{SlowRequest, Stall, ticks_us};
-use crate::telemetry::requests::{Recent, Tally};
+use crate::telemetry::requests::Recent;
 use ringlog_api::table::{FAILOVER_SLOT, REPLICA_SLOT, slot_name};
 use ringlog_machine::base::latency::{
     Appended, Commits, Done, IntervalSlowest, KEPT_MINUTES, Slowest, Stage, StallMeter, TICK_NS, Trace,
@@ -136,6 +136,13 @@ pub(super) struct AppendTimes {
 impl Traced {
     pub(super) fn new(slot: u8, trace: Trace, bytes: u32) -> Traced {
         Traced { slot, trace, bytes, last_replica: 0, partition: None, topic: Uuid::nil(), has_error: false }
+    }
+
+    /// Whether two requests can be counted at once. Small ones that arrive together and share a commit have the same times.
+    #[inline]
+    pub(super) fn is_like(&self, other: &Traced) -> bool {
+        (self.slot, self.has_error, &self.trace, &self.topic)
+            == (other.slot, other.has_error, &other.trace, &other.topic)
     }
 
     pub(super) fn append_done(&mut self, times: &AppendTimes) {
@@ -290,11 +297,11 @@ impl Timing {
         self.heard_from.set(node);
     }
 
-    /// Records the latency of a finished request.
-    pub fn note_answered(&self, conn: &Conn, traced: &Traced, tally: &mut Tally<'_>) {
-        tally.record(traced.slot.into(), &traced.trace);
+    /// Records the latency of `count` finished requests that are [alike](Traced::is_like).
+    pub fn note_answered(&self, conn: &Conn, traced: &Traced, count: u64) {
+        self.counters.times.record_many(traced.slot.into(), &traced.trace, count);
         if traced.trace.total() >= SLOW_REQUEST_TICKS {
-            self.count_slow(&traced.trace);
+            self.count_slow(&traced.trace, count);
         }
         if self.is_slow(traced) {
             self.keep_slow(conn, traced);
@@ -308,8 +315,8 @@ impl Timing {
     }
 
     #[cold]
-    fn count_slow(&self, trace: &Trace) {
-        self.counters.times.slow.record(self.classes_during(trace));
+    fn count_slow(&self, trace: &Trace, count: u64) {
+        self.counters.times.slow.record(self.classes_during(trace), count);
     }
 
     #[cold]

@@ -176,10 +176,10 @@ pub(super) fn on_fetched(
 }
 
 #[inline]
-pub(super) fn on_answered(shard: &Shard, conn: &Conn, traced: &Traced) {
+pub(super) fn on_answered(shard: &Shard, conn: &Conn, traced: &Traced, requests: u64) {
     let subject = Subject { topic: traced.topic, slot: traced.slot };
     count(shard, conn, |ledger, client| {
-        ledger.count_request(client, subject, &traced.trace, traced.has_error)
+        ledger.count_requests(client, subject, (&traced.trace, traced.has_error), requests)
     });
 }
 

@@ -26,12 +26,12 @@ pub(crate) struct SlowCounts {
 }
 
 impl SlowCounts {
-    /// Counts a request once for each class. Only the owning shard may call this.
-    pub(crate) fn record(&self, classes: ClassSet) {
+    /// Counts requests once for each class. Only the owning shard may call this.
+    pub(crate) fn record(&self, classes: ClassSet, count: u64) {
         if classes == ClassSet::default() {
-            self.without_class.increment();
+            self.without_class.add(count);
         }
-        classes.iter().for_each(|class| self.by_class[class as usize].increment());
+        classes.iter().for_each(|class| self.by_class[class as usize].add(count));
     }
 }
 

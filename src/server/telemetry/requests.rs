@@ -103,12 +103,8 @@ impl RequestTimes {
         self.record_many(slot, trace, 1);
     }
 
-    /// For counting several, one after the other. Only the owning thread may call this.
-    pub fn tally(&self) -> Tally<'_> {
-        Tally { times: self, run: None }
-    }
-
-    fn record_many(&self, slot: usize, trace: &Trace, count: u64) {
+    /// Counts requests that have the same trace. Only the owning thread may call this.
+    pub fn record_many(&self, slot: usize, trace: &Trace, count: u64) {
         let times = self.pages.times(slot);
         times.total.record_many(trace.total(), count);
         let alike = &times.alike[bucket_of(trace.total()) / ALIKE_BUCKETS];
@@ -200,40 +196,6 @@ impl RequestTimes {
     }
 }
 
-/// Counts requests that are over, all by the time that it is dropped. Small requests that came together, shared a commit and leave
-/// together have the very same times: a run of them is counted at once.
-#[derive(Debug)]
-pub struct Tally<'a> {
-    times: &'a RequestTimes,
-    /// The last slot and trace, and how many in a row had them.
-    run: Option<(usize, Trace, u64)>,
-}
-
-impl Tally<'_> {
-    /// Counts a request that is over.
-    pub fn record(&mut self, slot: usize, trace: &Trace) {
-        match &mut self.run {
-            Some((of, same, count)) if *of == slot && same == trace => *count += 1,
-            _ => {
-                self.end_run();
-                self.run = Some((slot, *trace, 1));
-            }
-        }
-    }
-
-    fn end_run(&mut self) {
-        if let Some((slot, trace, count)) = self.run.take() {
-            self.times.record_many(slot, &trace, count);
-        }
-    }
-}
-
-impl Drop for Tally<'_> {
-    fn drop(&mut self) {
-        self.end_run();
-    }
-}
-
 /// Writes the requests of a process, all its shards together.
 ///
 /// # Errors
@@ -310,18 +272,16 @@ mod tests {
     proptest! {
         #[test]
         fn runs_are_counted_as_each_of_their_requests_would_be(
-            requests in prop::collection::vec((0..2usize, 1..3u64, 0..2u64), 0..60),
+            runs in prop::collection::vec((0..2usize, 1..3u64, 0..2u64, 1..4u64), 0..60),
         ) {
             let (each, in_runs) = (RequestTimes::default(), RequestTimes::default());
-            let mut tally = in_runs.tally();
-            for (slot, appended_us, synced_ms) in requests {
+            for (slot, appended_us, synced_ms, count) in runs {
                 let mut trace = Trace::new(0);
                 trace.mark(Stage::Append, appended_us * 1_000);
                 trace.mark(Stage::Sync, synced_ms * 1_000_000);
-                each.record(slot, &trace);
-                tally.record(slot, &trace);
+                (0..count).for_each(|_| each.record(slot, &trace));
+                in_runs.record_many(slot, &trace, count);
             }
-            drop(tally);
             let told = |times: &RequestTimes| times.report(String::new(), |slot| ["a", "b"][slot]);
             prop_assert_eq!(format!("{:?}", told(&each)), format!("{:?}", told(&in_runs)));
         }

@@ -215,10 +215,11 @@ fn remove_sent(shard: &Shard, conn: &Conn, pieces: &mut VecDeque<Piece>, mut sen
     }
     assert!(sent == 0 || whole < pieces.len(), "no more is sent than was queued");
     // Count the traces in place, after all are marked: moving a trace that was just written costs as much as counting it.
-    let mut tally = shard.counters().times.tally();
-    for traced in pieces.range(..whole).filter_map(|piece| piece.traced.as_ref()) {
-        shard.timing.note_answered(conn, traced, &mut tally);
-        usage::on_answered(shard, conn, traced);
+    let mut traces = pieces.range(..whole).filter_map(|piece| piece.traced.as_ref()).peekable();
+    while let Some(first) = traces.next() {
+        let count = 1 + std::iter::from_fn(|| traces.next_if(|next| next.is_like(first))).count() as u64;
+        shard.timing.note_answered(conn, first, count);
+        usage::on_answered(shard, conn, first, count);
     }
     pieces.drain(..whole);
     sent

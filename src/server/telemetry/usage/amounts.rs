@@ -120,11 +120,14 @@ impl Usage {
     }
 
     #[inline]
-    pub fn record_latency(&mut self, trace: &Trace) {
+    pub fn record_latency(&mut self, trace: &Trace, count: u64) {
         let bucket = bucket_of(trace.total());
         let band = self.band(bucket / ALIKE_BUCKETS);
-        band.counts[bucket % ALIKE_BUCKETS] += 1;
-        band.stages.iter_mut().zip(trace.all_spent()).for_each(|(sum, ticks)| *sum += u64::from(*ticks));
+        band.counts[bucket % ALIKE_BUCKETS] += count as u32;
+        band.stages
+            .iter_mut()
+            .zip(trace.all_spent())
+            .for_each(|(sum, ticks)| *sum += u64::from(*ticks) * count);
     }
 
     pub fn add(&mut self, other: &Usage) {

@@ -261,17 +261,23 @@ impl Ledger {
         }
     }
 
-    /// Counts a request that has its response.
+    /// Counts requests that have their responses, and the same trace.
     #[inline]
-    pub fn count_request(&mut self, client: &Arc<Client>, subject: Subject, trace: &Trace, has_error: bool) {
-        let usage = self.row(client.key(subject), client);
-        usage.amounts.requests += 1.0;
-        usage.amounts.errors += f64::from(has_error);
+    pub fn count_requests(
+        &mut self,
+        client: &Arc<Client>,
+        subject: Subject,
+        (trace, has_error): (&Trace, bool),
+        count: u64,
+    ) {
+        let (usage, requests) = (self.row(client.key(subject), client), count as f64);
+        usage.amounts.requests += requests;
+        usage.amounts.errors += if has_error { requests } else { 0.0 };
         if subject.is_produce() {
-            usage.amounts.produce_requests += 1.0;
-            usage.amounts.drive_bytes += if has_error { 0.0 } else { REQUEST_BYTES };
+            usage.amounts.produce_requests += requests;
+            usage.amounts.drive_bytes += if has_error { 0.0 } else { REQUEST_BYTES * requests };
         }
-        usage.record_latency(trace);
+        usage.record_latency(trace, count);
     }
 
     #[inline]

@@ -23,7 +23,7 @@ fn produce(ledger: &mut Ledger, client: &Arc<Client>, topic: u128, partition: us
     let mut trace = Trace::new(0);
     trace.mark(Stage::Throttle, 500_000_000);
     trace.mark(Stage::Sync, 502_000_000);
-    ledger.count_request(client, subject, &trace, false);
+    ledger.count_requests(client, subject, (&trace, false), 1);
     ledger.count_shard_time(client, subject, 1_000);
 }
 
