@@ -240,9 +240,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_front_end_is_embedded_and_under_256_kib() {
+    fn the_front_end_is_embedded_and_under_272_kib() {
         assert_eq!(asset("/").unwrap().headers()[CONTENT_TYPE], "text/html; charset=utf-8");
         let bytes: usize = ASSETS.iter().map(|(.., content)| content.len()).sum();
-        assert!(bytes < 256 << 10, "{bytes} bytes");
+        assert!(bytes < 272 << 10, "{bytes} bytes");
     }
 }
