@@ -30,6 +30,7 @@ def secured_cluster():
             (cluster.tls / f"{user}.properties").write_text(login)
         for user in TENANTS:
             cluster.client("acl", "add", "--user", user, "--operation", "read,write", "--topic", "*")
+            cluster.client("acl", "add", "--user", user, "--operation", "read", "--group", "*")
         for resource in [["--cluster"], ["--topic", "*"]]:
             cluster.client("acl", "add", "--user", "monitor", "--operation", "describe", *resource)
         for topic in ["orders", "clicks"]:
@@ -164,7 +165,8 @@ def counts_and_throttles(t):
         with contextlib.closing(Consumer({**login(cluster, "team-b"), **settings})) as consumer:
             consumer.assign([TopicPartition("orders", partition, 0) for partition in range(PARTITIONS)])
             received = []
-            eventually(lambda: received.extend(consumer.consume(count, 0.2)) or len(received) == count, "all are read")
+            eventually(lambda: received.extend(consumer.consume(count, 0.2)) or len(received) >= count, "all are read")
+            same([message.error() for message in received], [None] * count, "the messages")
 
         def is_counted():
             for name, owner, expected in [
