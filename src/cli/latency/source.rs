@@ -48,7 +48,7 @@ impl Source {
     pub fn differences(&mut self) -> Result<Vec<Difference>, Failure> {
         self.round += 1;
         let (polled, mut differences) = (self.poll(true)?, Vec::new());
-        // A broker that has missed a poll starts anew: its next difference would be longer than the others'.
+        // Drop the baseline of a broker that has missed a poll: its next difference would be longer than the others'.
         let previous = std::mem::take(&mut self.previous);
         for (mut now, filtered_ms) in polled {
             let (node, uptime_ms) = (now.requests.node_id, now.requests.uptime_ms);

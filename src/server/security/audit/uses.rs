@@ -1,4 +1,4 @@
-//! Who has read, written or searched which records, and who has committed offsets from outside a group.
+//! Audit lines for the reads, writes and searches of topics, and for offset commits from outside a group.
 //!
 //! Shards collect each second's [`Use`]s. The log's thread sums them up in an [`Hour`], and writes two lines for each user,
 //! API, topic and group: one at once, so that a crash cannot hide the use, and one with all offsets when the hour ends.
